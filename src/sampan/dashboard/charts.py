@@ -16,7 +16,7 @@ from sampan.wire.recorder.records import (
     LoadReport,
     RecordedFact,
     RequestPoint,
-    SubjectStory,
+    SubjectTimeline,
 )
 from sampan.wire.recorder.wording import format_bytes, format_milliseconds, format_percent
 
@@ -49,7 +49,7 @@ def get_sign(fact: RecordedFact) -> str:
     return _MARKER_CLASS_BY_KIND.get(fact.Kind, "plain")
 
 
-def choose_tone(story: SubjectStory) -> str:
+def choose_tone(story: SubjectTimeline) -> str:
     """Return the colour of a timeline's banner: red only while a problem is open."""
     if story.IsOpen or story.Related:
         return "fault"

@@ -8,7 +8,7 @@ from sampan.client.api import Client
 from sampan.dashboard.engine import EngineReader
 from sampan.errors import SampanError
 from sampan.wire.disk_totals import compute_totals
-from sampan.wire.recent import Plain
+from sampan.wire.recent import PlainJson
 from sampan.wire.trash import TrashReport
 
 _MIN_INTERVAL_S = 600.0
@@ -37,7 +37,7 @@ class DiskMeter:
         start_s = time.monotonic()
         delay_s = _MIN_INTERVAL_S / 20
         try:
-            totals = compute_totals(await self._engine.read("/system/df", Plain), verbose=False)
+            totals = compute_totals(await self._engine.read("/system/df", PlainJson), verbose=False)
             trash = await self._engine.read("/trash", TrashReport)
             self.sizes = {title: totals[key]["TotalSize"] for key, title in _TITLES.items()}
             self.sizes["Build cache"] = totals["BuildCacheUsage"]["TotalSize"]

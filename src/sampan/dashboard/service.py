@@ -9,9 +9,9 @@ from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.logs import read_logs
 from sampan.dashboard.rows import make_row
 from sampan.errors import InvalidArgument
-from sampan.wire.recorder.records import LoadReport, RecordedFact, SubjectStory
+from sampan.wire.recorder.records import LoadReport, RecordedFact, SubjectTimeline
 from sampan.wire.recorder.subjects import SubjectView
-from sampan.wire.recorder.wording import LOOP_KINDS
+from sampan.wire.recorder.wording import CRASH_LOOP_KINDS
 
 SPANS = {"hour": (3600, 60), "day": (86400, 144), "month": (30 * 86400, 180)}  # seconds, points
 _LOAD_PATH = "/sampan/load"
@@ -32,7 +32,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
     until_s = _read_number(query, "until")
     until_s = until_s if SPANS["month"][0] < until_s < now_s else 0
     timeline, subjects = await asyncio.gather(
-        engine.read("/sampan/history", SubjectStory, name=name, until=until_s, limit=_MAX_FACTS),
+        engine.read("/sampan/history", SubjectTimeline, name=name, until=until_s, limit=_MAX_FACTS),
         engine.read("/sampan/subjects", list[SubjectView]),
     )
     subject = next((subject for subject in subjects if subject.Name == timeline.Subject), None)
@@ -78,7 +78,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
     }
 
 
-def _index_open_problems(timeline: SubjectStory) -> dict[str, RecordedFact]:
+def _index_open_problems(timeline: SubjectTimeline) -> dict[str, RecordedFact]:
     problems = {problem.Subject: problem for problem in timeline.Related}
     if timeline.IsOpen and timeline.Headline:
         problems[timeline.Subject] = timeline.Headline
@@ -96,7 +96,7 @@ def _read_number(query: Mapping[str, str], name: str) -> int:
 def _collapse_crash_loops(facts: Sequence[RecordedFact]) -> list[RecordedFact | int]:
     """Return the facts, newest first, with the middle of a crash loop replaced by a count."""
     rows: list[RecordedFact | int] = []
-    for is_loop, group in groupby(reversed(facts), lambda fact: fact.Kind in LOOP_KINDS):
+    for is_loop, group in groupby(reversed(facts), lambda fact: fact.Kind in CRASH_LOOP_KINDS):
         grouped = list(group)
         rows += (
             [*grouped[:2], len(grouped) - 4, *grouped[-2:]] if is_loop and grouped[5:] else grouped

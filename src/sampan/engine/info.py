@@ -34,7 +34,7 @@ from sampan.wire.system import (
     RuntimeInfo,
     Version,
 )
-from sampan.wire.versions import MAXIMUM, MINIMUM, PLATFORM_NAME, REPORTED_VERSION
+from sampan.wire.versions import MAX_API_VERSION, MIN_API_VERSION, PLATFORM_NAME, REPORTED_VERSION
 
 # Go's architecture names, by the kernel's name.
 _GO_ARCH = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686": "386"}
@@ -161,13 +161,13 @@ class SystemInfo(Collaborator, kw_only=True):
 
     def version(self) -> Version:
         shared: dict[str, Any] = {
-            "ApiVersion": str(MAXIMUM),
+            "ApiVersion": str(MAX_API_VERSION),
             "Arch": _GO_ARCH.get(self.host.architecture, self.host.architecture),
             "BuildTime": self.properties.built,
             "GitCommit": self.properties.commit,
             "GoVersion": f"python{platform.python_version()}",
             "KernelVersion": self.host.kernel,
-            "MinAPIVersion": str(MINIMUM),
+            "MinAPIVersion": str(MIN_API_VERSION),
             "Os": "linux",
         }
         details = {**shared, "Experimental": str(self.properties.experimental).lower()}

@@ -97,7 +97,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         filters.check_keys(LIST_FILTERS)
         networks = await self.service.list()
         if "dangling" in filters:
-            dangling = filters.boolean("dangling")
+            dangling = filters.get_boolean("dangling")
             networks = [
                 network for network in networks if await self.is_dangling(network) == dangling
             ]

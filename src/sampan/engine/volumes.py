@@ -185,7 +185,7 @@ class Volumes(Collaborator, kw_only=True):
         and a container that used the name again would silently get an empty local directory.
         """
         filters.check_keys(PRUNE_FILTERS)
-        include_named = filters.boolean("all")
+        include_named = filters.get_boolean("all")
         job_volumes = await self.workers.run(self.list_job_volumes)
         used = self.users.map_volume_users()
         return [
@@ -230,7 +230,7 @@ def make_volume_view(volume: LocalVolume, usage: VolumeUsage | None = None) -> V
 
 
 def _matches_filters(volume: LocalVolume, filters: Filters, used: Mapping[str, list[str]]) -> bool:
-    if "dangling" in filters and filters.boolean("dangling") != (volume.name not in used):
+    if "dangling" in filters and filters.get_boolean("dangling") != (volume.name not in used):
         return False
     return (
         filters.match_pattern("name", volume.name)

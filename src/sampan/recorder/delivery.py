@@ -23,7 +23,7 @@ from sampan.lib.web.proxies import read_proxies
 from sampan.recorder import alert_formats
 from sampan.recorder.facts import sanitize_line
 from sampan.recorder.messages import PROBLEM, RESOLVED, QueuedMessage
-from sampan.wire.recorder.wording import MAIL_FORM
+from sampan.wire.recorder.wording import EMAIL_URL_EXAMPLE
 
 SEND_TIMEOUT_S = 30.0
 _REJECTION_STATUSES = frozenset({400, 413, 415, 422})  # permanent rejections of the message
@@ -98,7 +98,7 @@ async def check_receiver(receiver: AlertReceiver) -> None:
     """Raise InvalidArgument if nothing can be sent to the URL, Unsupported without Apprise."""
     url = receiver.url
     if _MAIL_ADDRESS.fullmatch(url):
-        raise InvalidArgument(f"email needs an SMTP server: write {MAIL_FORM}")
+        raise InvalidArgument(f"email needs an SMTP server: write {EMAIL_URL_EXAMPLE}")
     if "://" not in url or not url.isprintable() or " " in url:
         raise InvalidArgument(
             "a receiver is a URL without spaces (write %20), such as https://example.com/hook"

@@ -11,7 +11,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding
 from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import format_span, tell
+from sampan.wire.recorder.wording import format_fact_sentence, format_rough_duration
 
 # Normal lifecycle. `trial` is the exit of an update's new container, which the update evaluates.
 CREATED = "created"
@@ -94,7 +94,9 @@ class Problem(Struct, frozen=True):
         """Return the latest failure, worded as a crash loop if it is one."""
         failure = replace(self.fault, Since=self.since_s)
         if failure.Kind in CRASH_KINDS and self.crashes >= CRASH_LOOP_THRESHOLD:
-            count = f"{self.crashes} failures in {format_span(failure.Time - self.since_s)}"
+            count = (
+                f"{self.crashes} failures in {format_rough_duration(failure.Time - self.since_s)}"
+            )
             what = f"{'was' if is_resolved else 'is'} in a crash loop ({count}): it {failure.What}"
             failure = replace(failure, Kind=CRASH_LOOP, What=what)
         update = self.failed_update
@@ -136,7 +138,9 @@ def group_by_subject(containers: Iterable[Container]) -> defaultdict[str, list[C
 
 def add_text(fact: RecordedFact) -> RecordedFact:
     """Return a copy of the fact with `Text` set to its full sentence."""
-    return replace(fact, Text=f"{fact.Subject} {tell(fact.What, fact.Time, fact.Detail)}")
+    return replace(
+        fact, Text=f"{fact.Subject} {format_fact_sentence(fact.What, fact.Time, fact.Detail)}"
+    )
 
 
 def drop_quote(fact: RecordedFact) -> RecordedFact:

@@ -16,7 +16,7 @@ from sampan.recorder.facts import Problem
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RecorderStore
 from sampan.wire.recorder.records import DiskView, MachineView, RecordedFact
-from sampan.wire.recorder.wording import format_bytes, format_span
+from sampan.wire.recorder.wording import format_bytes, format_rough_duration
 
 MACHINE_SUBJECT = "the machine"
 MEMORY_SUBJECT = "the memory"
@@ -135,7 +135,9 @@ class MachineWatch(Collaborator, kw_only=True):
         since_s = self._failing_since_s.get(MACHINE_SUBJECT)
         if since_s is None or time.monotonic() - since_s > self.settings.calm_s:
             return None
-        age = format_span(time.time() - _read_boot_time_s() - (time.monotonic() - since_s))
+        age = format_rough_duration(
+            time.time() - _read_boot_time_s() - (time.monotonic() - since_s)
+        )
         detail = (
             f"it had booted {age} before, without a clean shutdown, as after a power cut or a crash"
         )

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from sampan.lib.go.gotime import now_ns
 from sampan.recorder.facts import add_text, drop_quote, sanitize_line
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import tell
+from sampan.wire.recorder.wording import format_fact_sentence
 
 PROBLEM = "problem"
 RESOLVED = "resolved"
@@ -116,7 +116,7 @@ def _neutralize_output(text: str) -> str:
 
 
 def _make_opening(head: str, fact: RecordedFact, context: str) -> str:
-    sentence = f"{head} {tell(fact.What, fact.Time, fact.Detail)}"
+    sentence = f"{head} {format_fact_sentence(fact.What, fact.Time, fact.Detail)}"
     opening = _neutralize_sentence(sentence, fact.Quote)
     opening += f"; {neutralize_markup(context)}." if context else "."
     if fact.Diagnosis and not fact.Problem:

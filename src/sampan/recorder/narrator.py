@@ -23,7 +23,7 @@ from sampan.recorder import facts
 from sampan.recorder.facts import find_subject, make_command, sanitize_line
 from sampan.runtime.restart import decide_at_daemon_start
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import format_bytes, format_span
+from sampan.wire.recorder.wording import format_bytes, format_rough_duration
 
 BACKUP_SUBJECT = "the backup"
 RESTORE_TEST_SUBJECT = "the restore test"
@@ -426,7 +426,9 @@ def _describe_unrequested_exit(container: Container, end: ContainerRunExit) -> _
             "was killed",
             f" because memory ran out{_format_memory_limit(container)}",
         )
-    age = f"{format_span(run_s)} after its start" if run_s >= 1 else "right after its start"
+    age = (
+        f"{format_rough_duration(run_s)} after its start" if run_s >= 1 else "right after its start"
+    )
     return facts.EXITED, "exited", f"{detail}, {age}"
 
 

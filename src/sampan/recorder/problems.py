@@ -22,7 +22,7 @@ from sampan.recorder.facts import ENDING_KINDS, Problem
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.settings import RecorderSettings
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import format_span
+from sampan.wire.recorder.wording import format_rough_duration
 
 REMINDER_INTERVAL_S = 86400
 _MAX_ANNOUNCED_FAILURES = 10
@@ -283,7 +283,7 @@ class Problems:
             version_note = (
                 " with its old version" if facts.is_update_pending(failure, members) else ""
             )
-            cooldown_text = format_span(self._settings.calm_s)
+            cooldown_text = format_rough_duration(self._settings.calm_s)
             return replace(
                 ending, Detail=f"{version_note}, after {cooldown_text} without a failure"
             )

@@ -31,7 +31,7 @@ from sampan.wire.recorder.records import (
     LoadSeries,
     RecordedFact,
 )
-from sampan.wire.recorder.wording import format_span
+from sampan.wire.recorder.wording import format_rough_duration
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +63,9 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
         for event in failed:
             is_open = event.Subject in recorder.problems.open
             if facts.is_update_pending(event, members[event.Subject]) and not is_open:
-                description = f"{format_span(time.time() - event.Time)} ago it {event.What}"
+                description = (
+                    f"{format_rough_duration(time.time() - event.Time)} ago it {event.What}"
+                )
                 advice.append(
                     Advice(f"{event.Subject} is at its old version: {description}", event.Command)
                 )

@@ -42,9 +42,9 @@ from sampan.recorder.facts import (
 )
 from sampan.recorder.messages import QueuedMessage, make_message
 from sampan.recorder.store import RecorderStore, decode_row
-from sampan.wire.recorder.records import Advice, Diagnosis, RecordedFact, RunLine, SubjectStory
+from sampan.wire.recorder.records import Advice, Diagnosis, RecordedFact, RunLine, SubjectTimeline
 from sampan.wire.recorder.subjects import is_service
-from sampan.wire.recorder.wording import format_span
+from sampan.wire.recorder.wording import format_rough_duration
 
 DAY_S = 86400
 _MAX_FACTS = 2000
@@ -98,7 +98,7 @@ class Timelines(Collaborator):
                 return msgspec.json.decode(zlib.decompress(compressed), type=list[RunLine])
         raise NotFound(f"no log of an earlier run of {subject} was kept")
 
-    async def build(self, subject: str, since_s: float = 0, until_s: float = 0) -> SubjectStory:
+    async def build(self, subject: str, since_s: float = 0, until_s: float = 0) -> SubjectTimeline:
         """Return the timeline of a subject, or of a project (`shop/`); `until_s` 0 is now."""
         if subject.endswith("/"):
             return await self._build_for_project(subject, since_s, until_s)
@@ -109,7 +109,7 @@ class Timelines(Collaborator):
 
     async def _build_for_subject(
         self, subject: str, problem: Problem | None, since_s: float = 0, until_s: float = 0
-    ) -> SubjectStory:
+    ) -> SubjectTimeline:
         """Return a subject's timeline with its state, diagnosis, traffic, log lines and advice."""
         end_s = until_s or 1e18
         is_open = problem and since_s <= problem.fault.Time <= end_s
@@ -172,7 +172,7 @@ class Timelines(Collaborator):
 
     async def _build_for_project(
         self, project: str, since_s: float, until_s: float
-    ) -> SubjectStory:
+    ) -> SubjectTimeline:
         """Return the timeline of the project's worst service, with the facts of all services."""
         subjects = await self.logs.workers.run(names.list_services, self.store, project)
         timelines = [await self.build(subject, since_s, until_s) for subject in subjects]
@@ -182,7 +182,7 @@ class Timelines(Collaborator):
             f"{timeline.Subject.removeprefix(project)}: {timeline.Now}" for timeline in timelines
         ]
         return replace(
-            max(timelines, key=_rank, default=SubjectStory(Subject=project)),
+            max(timelines, key=_rank, default=SubjectTimeline(Subject=project)),
             Subject=project.removesuffix("/"),
             Now="; ".join(states),
             Facts=sorted(history, key=lambda fact: fact.Time),
@@ -192,7 +192,7 @@ class Timelines(Collaborator):
 
     def _read_timeline(
         self, subject: str, headline: RecordedFact | None, since_s: float, end_s: float
-    ) -> SubjectStory:
+    ) -> SubjectTimeline:
         """Read the facts, and the headline's cause and saved log lines. Blocks."""
         is_open = headline is not None
         try:
@@ -208,7 +208,7 @@ class Timelines(Collaborator):
             history = []
             context = ""
             lines = []
-        return SubjectStory(
+        return SubjectTimeline(
             Subject=subject,
             Headline=headline and add_text(headline),
             IsOpen=is_open,
@@ -245,7 +245,9 @@ class Timelines(Collaborator):
         condition = f"subject = ? AND kind IN ({kinds}) AND time BETWEEN ? AND ?"
         for fact in self.read_facts(condition, headline.Subject, *span)[-1:]:
             detail = facts.drop_quote(fact).Detail
-            return f"{format_span(headline.Time - fact.Time)} earlier it {fact.What}{detail}"
+            return (
+                f"{format_rough_duration(headline.Time - fact.Time)} earlier it {fact.What}{detail}"
+            )
         return ""
 
     def _read_lines(self, headline: RecordedFact) -> list[str]:
@@ -260,7 +262,7 @@ class Timelines(Collaborator):
         return [line.Text for run in runs for line in self.read_log("", number=run.Log)]
 
     def _advise(
-        self, timeline: SubjectStory, headline: RecordedFact, members: Sequence[Container]
+        self, timeline: SubjectTimeline, headline: RecordedFact, members: Sequence[Container]
     ) -> Iterator[Advice]:
         """Yield suggested commands to investigate, roll back or restart."""
         subject = timeline.Subject
@@ -289,7 +291,7 @@ class Timelines(Collaborator):
         yield from self._advise_on_restart(timeline, headline, members)
 
     def _advise_on_restart(
-        self, timeline: SubjectStory, headline: RecordedFact, members: Sequence[Container]
+        self, timeline: SubjectTimeline, headline: RecordedFact, members: Sequence[Container]
     ) -> Iterator[Advice]:
         """Yield the ways to run a stopped or removed container again."""
         is_stopped = len(members) == 1 and not members[0].state.running
@@ -320,7 +322,7 @@ class Timelines(Collaborator):
         return make_message(fact, timeline.Context, lines, related, is_reminder=is_reminder)
 
 
-def _add_facts(timeline: SubjectStory, extra: Sequence[RecordedFact]) -> SubjectStory:
+def _add_facts(timeline: SubjectTimeline, extra: Sequence[RecordedFact]) -> SubjectTimeline:
     """Return the timeline with `extra` merged in by time; its facts keep their order."""
     by_time = attrgetter("Time")
     return replace(
@@ -328,7 +330,7 @@ def _add_facts(timeline: SubjectStory, extra: Sequence[RecordedFact]) -> Subject
     )
 
 
-def _rank(timeline: SubjectStory) -> tuple[bool, bool, float]:
+def _rank(timeline: SubjectTimeline) -> tuple[bool, bool, float]:
     """Return a sort key that ranks open problems over failures, then by recency."""
     headline = timeline.Headline
     return timeline.IsOpen, bool(headline and headline.Since), headline.Time if headline else 0
@@ -414,7 +416,7 @@ def _drop_repetitions(history: Sequence[RecordedFact]) -> list[RecordedFact]:
 
 
 async def _choose_diagnosis(
-    timeline: SubjectStory, members: Sequence[Container], live: LiveContainers
+    timeline: SubjectTimeline, members: Sequence[Container], live: LiveContainers
 ) -> Diagnosis | None:
     """Return the diagnosis of the headline's failure, or else that of a current container."""
     headline = timeline.Headline
@@ -431,7 +433,7 @@ async def _choose_diagnosis(
 
 
 def _is_outdated(
-    failure: RecordedFact, timeline: SubjectStory, members: Sequence[Container]
+    failure: RecordedFact, timeline: SubjectTimeline, members: Sequence[Container]
 ) -> bool:
     """Return whether the service has recovered, or a user may have applied the fix since."""
     if timeline.Over and timeline.Over.Ending == facts.RECOVERED:
@@ -449,7 +451,7 @@ def _is_outdated(
     return is_running and last_kind == facts.STARTED
 
 
-def _needs_diagnosis(container: Container, timeline: SubjectStory) -> bool:
+def _needs_diagnosis(container: Container, timeline: SubjectTimeline) -> bool:
     """Return whether a container is running, or its last exit is not recorded yet.
 
     A recorded failure was diagnosed when it happened. The evidence may have changed since.

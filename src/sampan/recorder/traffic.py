@@ -7,8 +7,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.domains.targets import list_domains
 from sampan.recorder import facts
 from sampan.recorder.store import RETENTION_BY_STEP_S, RecorderStore
-from sampan.wire.recorder.records import RecordedFact, RequestPoint, RequestSeries, RequestSum
-from sampan.wire.recorder.wording import format_moment
+from sampan.wire.recorder.records import RecordedFact, RequestPoint, RequestSeries, RequestTotals
+from sampan.wire.recorder.wording import format_local_time
 
 _HOUR_S = 3600
 _SELECT_POINTS = """SELECT ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(count), sum(errors),
@@ -34,7 +34,7 @@ def read_series(store: RecorderStore, domain: str, slots: range, slot_s: int) ->
 
 def sum_requests(
     store: RecorderStore, domains: Sequence[str], history: Sequence[RecordedFact], end_s: float
-) -> list[RequestSum]:
+) -> list[RequestTotals]:
     """Return each domain's requests of the last hour, or before and after a recent update."""
     spans = {"in the last hour": (end_s - _HOUR_S, end_s + 60)}
     if time.time() - end_s > 60:
@@ -43,7 +43,7 @@ def sum_requests(
     updates = [fact.Time for fact in history if fact.Kind == facts.UPDATED and fact.Time > oldest_s]
     for update_s in updates[-1:]:
         spans = {
-            f"in the hour before the update {format_moment(update_s)}": (
+            f"in the hour before the update {format_local_time(update_s)}": (
                 update_s - _HOUR_S,
                 update_s,
             ),
@@ -55,5 +55,5 @@ def sum_requests(
             [(count, errors, mean_ms)] = store.query(
                 _SELECT_TOTALS, first_s // 60, last_s // 60, domain
             )
-            sums.append(RequestSum(domain, span, count or 0, errors or 0, mean_ms or 0.0))
+            sums.append(RequestTotals(domain, span, count or 0, errors or 0, mean_ms or 0.0))
     return sums

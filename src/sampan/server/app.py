@@ -36,7 +36,7 @@ from sampan.server.errors import PageNotFound, convert_error, find_status, make_
 from sampan.server.restricted.levels import restrict
 from sampan.server.routes import EngineRoute, RouteTable
 from sampan.server.tls import TlsLink
-from sampan.wire.versions import MAXIMUM, REPORTED_VERSION, split_path
+from sampan.wire.versions import MAX_API_VERSION, REPORTED_VERSION, split_path
 
 log = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ BACKLOG = 512
 CLIENT_CLOSED_REQUEST = 499
 
 BASE_HEADERS: Mapping[str, str] = {
-    "Api-Version": str(MAXIMUM),
+    "Api-Version": str(MAX_API_VERSION),
     "Docker-Experimental": "false",
     "Ostype": "linux",
     "Server": f"Docker/{REPORTED_VERSION} (linux)",

@@ -22,7 +22,7 @@ from sampan.server.routers.run import STATUS_STREAM
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.execs import ExecCreate
-from sampan.wire.stdcopy import HEADER, Demultiplexer, Stream, frame
+from sampan.wire.stdcopy import HEADER, Demultiplexer, Stream, encode_frame
 
 _KEEPALIVE_INTERVAL_S = 3.0
 
@@ -65,7 +65,7 @@ class DebugRouter(Collaborator, kw_only=True):
             if not (data := read_task.result()):
                 break
             for stream, payload in output.feed(data):
-                yield frame(stream, payload)
+                yield encode_frame(stream, payload)
         status = await self.debugger.read_exit_status(process.id)
         await cleanup.aclose()
         yield _encode_status_frame(StatusCode=status)

@@ -16,7 +16,7 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.wire.versions import MINIMUM, ApiVersion
+from sampan.wire.versions import MIN_API_VERSION, ApiVersion
 
 if TYPE_CHECKING:
     from sampan.server.call import EngineCall
@@ -33,14 +33,14 @@ class EngineRoute(Struct, frozen=True):
     method: str
     template: str
     handler: Handler
-    since: ApiVersion = MINIMUM
+    since: ApiVersion = MIN_API_VERSION
 
 
 def json_route(
     endpoint: str,
     action: Callable[["EngineCall"], object],
     status: int = 200,
-    since: ApiVersion = MINIMUM,
+    since: ApiVersion = MIN_API_VERSION,
 ) -> EngineRoute:
     """Return the route `METHOD /template` that responds with the result of `action` as JSON.
 

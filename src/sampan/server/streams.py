@@ -54,7 +54,7 @@ async def send_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web
             if not has_started or isinstance(error, ConnectionError):
                 raise
             failure = convert_error(error, operation=f"{call.request.method} {call.request.path}")
-            yield wire.encode(wire.failure(describe_error(failure)))
+            yield wire.encode(wire.make_error_message(describe_error(failure)))
         finally:
             await _close(items)
 

@@ -9,7 +9,7 @@ import stat
 
 from sampan.wire.codec import Wire, encode
 
-_TYPES = {
+_GO_TYPE_BITS = {
     stat.S_IFDIR: 1 << 31,
     stat.S_IFLNK: 1 << 27,
     stat.S_IFBLK: 1 << 26,
@@ -17,7 +17,7 @@ _TYPES = {
     stat.S_IFIFO: 1 << 25,
     stat.S_IFSOCK: 1 << 24,
 }
-_SPECIAL = {stat.S_ISUID: 1 << 23, stat.S_ISGID: 1 << 22, stat.S_ISVTX: 1 << 20}
+_GO_SPECIAL_BITS = {stat.S_ISUID: 1 << 23, stat.S_ISGID: 1 << 22, stat.S_ISVTX: 1 << 20}
 
 
 class PathStat(Wire, frozen=True, kw_only=True):
@@ -29,7 +29,7 @@ class PathStat(Wire, frozen=True, kw_only=True):
     mtime: str
     linkTarget: str
 
-    def header(self) -> str:
+    def encode_header(self) -> str:
         """Return the value of the header X-Docker-Container-Path-Stat: base64 of the JSON."""
         return base64.b64encode(encode(self).strip()).decode()
 
@@ -43,5 +43,5 @@ class FilesystemChange(Wire, frozen=True, kw_only=True):
 
 def convert_mode(mode: int) -> int:
     """Convert a Unix st_mode to Go's FileMode."""
-    special = sum(bit for flag, bit in _SPECIAL.items() if mode & flag)
-    return (mode & 0o777) | _TYPES.get(stat.S_IFMT(mode), 0) | special
+    special = sum(bit for flag, bit in _GO_SPECIAL_BITS.items() if mode & flag)
+    return (mode & 0o777) | _GO_TYPE_BITS.get(stat.S_IFMT(mode), 0) | special

@@ -16,23 +16,23 @@ from typing import Annotated, Any, ClassVar, TypeVar, Union, get_args, get_origi
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.wire.jsonfaults import TRAILING, describe_mistype, find_fault
+from sampan.wire.jsonfaults import TRAILING_DATA_CONTEXT, find_syntax_error, format_type_error
 
 T = TypeVar("T")
 
 Count = Annotated[int, msgspec.Meta(ge=0)]  # Go's uint
 _INT64 = range(-(2**63), 2**63)
-_PLAIN = frozenset({str, int, bool, type(None)})
+_SCALAR_TYPES = frozenset({str, int, bool, type(None)})
 
 
 class AllFields:
     """A value for OMITEMPTY or OMITNONE that contains every field except those in `but`."""
 
     def __init__(self, *, but: Container[str] = ()) -> None:
-        self._but = but
+        self._excluded = but
 
     def __contains__(self, name: object) -> bool:
-        return name not in self._but
+        return name not in self._excluded
 
 
 class Wire(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,21 +51,21 @@ def decode(data: bytes, kind: type[T]) -> T:
     try:
         return convert(msgspec.json.decode(data), kind)
     except msgspec.DecodeError as error:
-        fault = find_fault(data) or str(error)
-        if fault.endswith(TRAILING):
+        syntax_error = find_syntax_error(data) or str(error)
+        if syntax_error.endswith(TRAILING_DATA_CONTEXT):
             raise InvalidBody("unexpected content after JSON") from error
-        raise InvalidBody(f"invalid JSON: {fault}") from error
+        raise InvalidBody(f"invalid JSON: {syntax_error}") from error
     except RecursionError as error:
         raise InvalidBody("invalid JSON: exceeded max depth") from error
 
 
 def convert(value: Any, kind: type[T]) -> T:
     """Convert plain JSON data to `kind` with Go's semantics. Raises InvalidBody."""
-    clean = _choose_cleaner(kind)  # type: ignore[arg-type]  # mypy: the instances' __hash__
+    normalize = _get_normalizer(kind)  # type: ignore[arg-type]  # mypy: the instances' __hash__
     try:
-        return msgspec.convert(clean(value), kind)
+        return msgspec.convert(normalize(value), kind)
     except msgspec.ValidationError as error:
-        raise InvalidBody(f"invalid JSON: {describe_mistype(str(error), kind)}") from error
+        raise InvalidBody(f"invalid JSON: {format_type_error(str(error), kind)}") from error
 
 
 def encode(value: Any) -> bytes:
@@ -78,14 +78,14 @@ def encode_plain(value: Any) -> bytes:
     return msgspec.json.encode(value) + b"\n"
 
 
-def encode_part(value: Any) -> msgspec.Raw:
+def encode_raw(value: Any) -> msgspec.Raw:
     """Encode a value in advance, as raw JSON that `encode_plain` copies unchanged."""
     return msgspec.Raw(msgspec.json.encode(to_plain(value)))
 
 
 def to_plain(value: Any) -> Any:
     """Convert structs to dicts, leaving out empty OMITEMPTY fields, and sort the keys of maps."""
-    if type(value) in _PLAIN:  # fast path for most values
+    if type(value) in _SCALAR_TYPES:  # fast path for most values
         return value
     if isinstance(value, Wire):
         omit = value.OMITEMPTY
@@ -108,9 +108,9 @@ def to_plain(value: Any) -> Any:
 
 
 @cache
-def _fold_names(kind: type) -> dict[str, str]:
+def _map_lowercase_names(kind: type) -> dict[str, str]:
     """Return a struct's field names by their lower-case form."""
-    return {name.lower(): name for name in _choose_field_cleaners(kind)}
+    return {name.lower(): name for name in _get_field_normalizers(kind)}
 
 
 def _strip_optional(kind: Any) -> Any:
@@ -124,61 +124,63 @@ def _strip_optional(kind: Any) -> Any:
 
 
 @cache
-def _choose_cleaner(kind: Any) -> Callable[[Any], Any]:
+def _get_normalizer(kind: Any) -> Callable[[Any], Any]:
     """Return the function that normalizes a JSON value for `kind` as Go would."""
     kind = _strip_optional(kind)
     origin = get_origin(kind)
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        return partial(_clean_struct, kind)
+        return partial(_normalize_struct, kind)
     if origin is dict:
         item = get_args(kind)[1]
-        return partial(_clean_map, _choose_cleaner(item), _make_zero(item))
+        return partial(_normalize_map, _get_normalizer(item), _make_zero(item))
     if origin is list:
         (item,) = get_args(kind)
-        return partial(_clean_list, _choose_cleaner(item), item is str)
-    return _check_int if kind is int else _keep
+        return partial(_normalize_list, _get_normalizer(item), item is str)
+    return _check_int if kind is int else _identity
 
 
 @cache
-def _choose_field_cleaners(kind: type) -> dict[str, Callable[[Any], Any]]:
+def _get_field_normalizers(kind: type) -> dict[str, Callable[[Any], Any]]:
     """Return the function that normalises each field's JSON value, by the field's JSON name."""
     return {
-        field.encode_name: _choose_cleaner(field.type) for field in msgspec.structs.fields(kind)
+        field.encode_name: _get_normalizer(field.type) for field in msgspec.structs.fields(kind)
     }
 
 
-def _clean_struct(kind: type, value: Any) -> Any:
+def _normalize_struct(kind: type, value: Any) -> Any:
     """Normalise a JSON object for the struct as Go would: drop nulls, ignore the keys' case."""
     if not isinstance(value, dict):
         return value
-    wanted = _choose_field_cleaners(kind)
-    cleaned: dict[str, Any] = {}
+    normalizers = _get_field_normalizers(kind)
+    normalized: dict[str, Any] = {}
     for name, entry in value.items():
         if entry is None:
             continue
-        clean = wanted.get(name)
-        if clean is None:
-            known: str = _fold_names(kind).get(name.lower()) or name
-            if known != name and known in value:
+        normalize = normalizers.get(name)
+        if normalize is None:
+            field_name: str = _map_lowercase_names(kind).get(name.lower()) or name
+            if field_name != name and field_name in value:
                 continue
-            cleaned[known] = wanted.get(known, _keep)(entry)
+            normalized[field_name] = normalizers.get(field_name, _identity)(entry)
         else:
-            cleaned[name] = clean(entry)
-    return cleaned
+            normalized[name] = normalize(entry)
+    return normalized
 
 
-def _clean_map(clean: Callable[[Any], Any], empty: Any, value: Any) -> Any:
+def _normalize_map(normalize: Callable[[Any], Any], zero_value: Any, value: Any) -> Any:
     """Apply `normalize` to a JSON object's values, and replace nulls by `zero_value`."""
     if not isinstance(value, dict):
         return value
-    return {name: empty if entry is None else clean(entry) for name, entry in value.items()}
+    return {
+        name: zero_value if entry is None else normalize(entry) for name, entry in value.items()
+    }
 
 
-def _clean_list(clean: Callable[[Any], Any], takes_text: bool, value: Any) -> Any:
+def _normalize_list(normalize: Callable[[Any], Any], accepts_string: bool, value: Any) -> Any:
     """Apply `normalize` to a list's items, dropping nulls; `accepts_string` wraps a lone string."""
     if isinstance(value, list):
-        return [clean(entry) for entry in value if entry is not None]
-    return [value] if takes_text and isinstance(value, str) else value
+        return [normalize(entry) for entry in value if entry is not None]
+    return [value] if accepts_string and isinstance(value, str) else value
 
 
 def _check_int(value: Any) -> Any:
@@ -188,7 +190,7 @@ def _check_int(value: Any) -> Any:
     return value
 
 
-def _keep(value: Any) -> Any:
+def _identity(value: Any) -> Any:
     """Return the value unchanged."""
     return value
 

@@ -19,7 +19,7 @@ from sampan.wire.containers import (
 from sampan.wire.images import OciDescriptor
 
 Version = tuple[int, int]
-_PREDEFINED = frozenset({"bridge", "host", "none"})  # networks without aliases
+_PREDEFINED_NETWORKS = frozenset({"bridge", "host", "none"})  # networks without aliases
 
 
 class Port(Wire, frozen=True, kw_only=True):
@@ -185,12 +185,12 @@ def adapt_inspect(version: Version, container: ContainerInspect) -> ContainerIns
         container = structs.replace(container, ImageManifestDescriptor=None)
     if version >= (1, 45):
         return container
-    more = [container.Id[:12], *filter(None, [container.Config.Hostname])]
+    implicit_aliases = [container.Id[:12], *filter(None, [container.Config.Hostname])]
     networks = {
         name: endpoint
-        if name in _PREDEFINED
+        if name in _PREDEFINED_NETWORKS
         else structs.replace(
-            endpoint, Aliases=list(dict.fromkeys([*(endpoint.Aliases or ()), *more]))
+            endpoint, Aliases=list(dict.fromkeys([*(endpoint.Aliases or ()), *implicit_aliases]))
         )
         for name, endpoint in container.NetworkSettings.Networks.items()
     }

@@ -7,14 +7,14 @@ entries of running builds. The size of the others is reclaimable.
 from collections.abc import Iterable
 from typing import Any
 
-from sampan.wire.recent import Plain
+from sampan.wire.recent import PlainJson
 
-_RUNNING = frozenset({"running", "paused", "restarting"})
+_ACTIVE_STATES = frozenset({"running", "paused", "restarting"})
 
 
-def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
+def compute_totals(usage: PlainJson, *, verbose: bool) -> PlainJson:
     """Convert an API 1.51 response to totals; kinds that are null in `usage` are omitted."""
-    totals: Plain = {}
+    totals: PlainJson = {}
     if usage["Images"] is not None:
         images = usage["Images"]
         active = [image for image in images if image["Containers"] > 0]
@@ -25,7 +25,7 @@ def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
         containers = [{**container} for container in usage["Containers"]]
         for container in containers:
             container.pop("ImageManifestDescriptor", None)
-        active = [container for container in containers if container["State"] in _RUNNING]
+        active = [container for container in containers if container["State"] in _ACTIVE_STATES]
         sizes = [container.get("SizeRw", 0) for container in containers]
         used = sum(image.get("SizeRw", 0) for image in active)
         totals["ContainerUsage"] = _make_total(
@@ -37,31 +37,31 @@ def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
             volume for volume in volumes if (volume.get("UsageData") or {}).get("RefCount", 0) > 0
         ]
         size = sum(map(_read_volume_size, volumes))
-        left = size - sum(map(_read_volume_size, active))
+        reclaimable = size - sum(map(_read_volume_size, active))
         size += usage.get("BindSnapshotsSize", 0)
-        totals["VolumeUsage"] = _make_total(volumes, len(active), size, left, verbose)
+        totals["VolumeUsage"] = _make_total(volumes, len(active), size, reclaimable, verbose)
     if usage["BuildCache"] is not None:
         records = usage["BuildCache"]
         active = [record for record in records if record["InUse"]]
-        own = [
+        unshared = [
             record for record in records if not record["Shared"]
         ]  # shared records are image layers
-        size = sum(record["Size"] for record in own)
-        left = sum(record["Size"] for record in own if not record["InUse"])
-        totals["BuildCacheUsage"] = _make_total(records, len(active), size, left, verbose)
+        size = sum(record["Size"] for record in unshared)
+        reclaimable = sum(record["Size"] for record in unshared if not record["InUse"])
+        totals["BuildCacheUsage"] = _make_total(records, len(active), size, reclaimable, verbose)
     return totals
 
 
-def _read_volume_size(volume: Plain) -> int:
+def _read_volume_size(volume: PlainJson) -> int:
     return max((volume.get("UsageData") or {}).get("Size", 0), 0)
 
 
 def _make_total(
     items: Iterable[Any], active: int, size: int, reclaimable: int, verbose: bool
-) -> Plain:
+) -> PlainJson:
     """Return the disk usage totals for one kind of object, with its items if `verbose`."""
     listed = list(items)
-    total: Plain = {
+    total: PlainJson = {
         "ActiveCount": active,
         "TotalCount": len(listed),
         "Reclaimable": reclaimable,

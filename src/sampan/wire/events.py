@@ -19,14 +19,14 @@ def make_event_message(
     attributes: Mapping[str, str],
     scope: str,
     time_ns: int,
-    repeats: bool = True,
+    legacy_fields: bool = True,
 ) -> dict[str, object]:
     """Return an event's JSON object in Docker's order; `legacy_fields` adds pre-1.52 fields."""
     legacy: dict[str, object] = {}
-    if repeats and kind in _LEGACY_TYPES:
+    if legacy_fields and kind in _LEGACY_TYPES:
         legacy = {"status": action, "id": actor_id}
-        if origin := attributes.get("image", ""):
-            legacy["from"] = origin
+        if image := attributes.get("image", ""):
+            legacy["from"] = image
     return legacy | {
         "Type": kind,
         "Action": action,

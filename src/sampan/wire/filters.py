@@ -11,7 +11,7 @@ from msgspec import Struct, field
 
 from sampan.errors import InvalidArgument
 
-_TRUE_OR_FALSE = frozenset({"dangling", "is-automated", "is-official"})
+_BOOLEAN_KEYS = frozenset({"dangling", "is-automated", "is-official"})
 
 
 class InvalidFilter(InvalidArgument):
@@ -20,9 +20,9 @@ class InvalidFilter(InvalidArgument):
     def __init__(
         self, key: str = "", value: str | None = None, *, choices: Sequence[str] = ()
     ) -> None:
-        what = key if value is None else f"{key}={value}"
-        known = f": use one of {', '.join(choices)}" if choices else ""
-        super().__init__(f"invalid filter '{what}'{known}" if what else "invalid filter")
+        expression = key if value is None else f"{key}={value}"
+        hint = f": use one of {', '.join(choices)}" if choices else ""
+        super().__init__(f"invalid filter '{expression}'{hint}" if expression else "invalid filter")
 
 
 class Filters(Struct, frozen=True):
@@ -42,10 +42,10 @@ class Filters(Struct, frozen=True):
         for key in self.values:
             if key not in allowed:
                 raise InvalidFilter(key)
-            if key in _TRUE_OR_FALSE:
-                self.boolean(key)
+            if key in _BOOLEAN_KEYS:
+                self.get_boolean(key)
 
-    def boolean(self, key: str, *, default: bool = False) -> bool:
+    def get_boolean(self, key: str, *, default: bool = False) -> bool:
         """Return the value of a true/false filter. Raises InvalidFilter for other values."""
         if key not in self.values:
             return default
@@ -58,12 +58,12 @@ class Filters(Struct, frozen=True):
 
     def match_labels(self, labels: Mapping[str, str], *, key: str = "label") -> bool:
         """Return whether the labels satisfy every `label` filter (`name` or `name=value`)."""
-        return all(_has_label(wanted, labels) for wanted in self.get(key))
+        return all(_has_label(selector, labels) for selector in self.get(key))
 
     def match_no_labels(self, labels: Mapping[str, str]) -> bool:
         """Return whether the labels pass the `label!` filters: they fail only if all match."""
-        unwanted = self.get("label!")
-        return not unwanted or not all(_has_label(label, labels) for label in unwanted)
+        excluded = self.get("label!")
+        return not excluded or not all(_has_label(label, labels) for label in excluded)
 
     def match_exact(self, key: str, value: str) -> bool:
         """Return whether `value` is among the values of `key`, or `key` isn't filtered on."""
@@ -75,11 +75,11 @@ class Filters(Struct, frozen=True):
         A pattern that is not a valid regular expression is searched for literally.
         """
         return key not in self.values or any(
-            _is_found(pattern, value) for pattern in self.values[key]
+            _search_pattern(pattern, value) for pattern in self.values[key]
         )
 
 
-def _is_found(pattern: str, value: str) -> bool:
+def _search_pattern(pattern: str, value: str) -> bool:
     """Search the value for the regex `pattern`, or for its plain text if it is invalid."""
     try:
         return re.search(pattern, value) is not None
@@ -87,8 +87,8 @@ def _is_found(pattern: str, value: str) -> bool:
         return pattern in value
 
 
-def _has_label(wanted: str, labels: Mapping[str, str]) -> bool:
-    name, equals, value = wanted.partition("=")
+def _has_label(selector: str, labels: Mapping[str, str]) -> bool:
+    name, equals, value = selector.partition("=")
     return name in labels and (not equals or labels[name] == value)
 
 
@@ -110,7 +110,7 @@ def parse(text: str | None) -> Filters:
     filters: dict[str, tuple[str, ...]] = {}
     for key, value in data.items():
         if isinstance(value, dict):
-            filters[key] = tuple(name for name, wanted in value.items() if wanted)
+            filters[key] = tuple(name for name, is_enabled in value.items() if is_enabled)
         elif isinstance(value, list):
             filters[key] = tuple(str(item) for item in value)
         else:

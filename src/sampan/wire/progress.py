@@ -16,7 +16,7 @@ def encode(item: Progress) -> bytes:
     return msgspec.json.encode(item) + b"\r\n"
 
 
-def failure(message: str, *, code: int = 0) -> Progress:
+def make_error_message(message: str, *, code: int = 0) -> Progress:
     """Return the object that ends a failed stream; in builds `code` is the CLI's exit status."""
     detail: Progress = {"code": code, "message": message} if code else {"message": message}
     return {"errorDetail": detail, "error": message}

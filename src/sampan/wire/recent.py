@@ -7,45 +7,45 @@ form a client gets; see docs/compatibility.md.
 from collections.abc import Mapping
 from typing import Any
 
-Plain = dict[str, Any]
+PlainJson = dict[str, Any]
 
-SINCE = (1, 52)
-_CONTAINERS_ONLY = (  # fields of an image's Config that API 1.50 removed
+LEGACY_FIELDS_REMOVED_IN = (1, 52)
+_CONTAINER_ONLY_FIELDS = (  # fields of an image's Config that API 1.50 removed
     *("Hostname", "Domainname", "AttachStdin", "AttachStdout", "AttachStderr"),
     *("Tty", "OpenStdin", "StdinOnce", "Image"),
 )
-_NETWORK_SETTINGS = ("SandboxID", "SandboxKey", "Ports", "Networks")
-_IMAGE_CONFIG = (
+_RETAINED_NETWORK_FIELDS = ("SandboxID", "SandboxKey", "Ports", "Networks")
+_OMITEMPTY_CONFIG_FIELDS = (
     *("Cmd", "Entrypoint", "Env", "Labels", "OnBuild", "User", "Volumes", "WorkingDir"),
 )
-_IMAGE = ("Parent", "Comment", "DockerVersion", "Author")
+_OMITEMPTY_IMAGE_FIELDS = ("Parent", "Comment", "DockerVersion", "Author")
 
 
-def adapt_container(plain: Plain) -> Plain:
+def adapt_container(plain: PlainJson) -> PlainJson:
     """Return a container's inspect data without the legacy default-bridge fields."""
-    settings = {name: plain["NetworkSettings"][name] for name in _NETWORK_SETTINGS}
+    settings = {name: plain["NetworkSettings"][name] for name in _RETAINED_NETWORK_FIELDS}
     config = _drop_empty(plain["Config"], ("OnBuild",))
     return {**plain, "NetworkSettings": settings, "Config": config}
 
 
-def adapt_image(plain: Plain, version: tuple[int, int]) -> Plain:
+def adapt_image(plain: PlainJson, version: tuple[int, int]) -> PlainJson:
     """Return an image's inspect without the empty members that `version` has dropped."""
     if version < (1, 50):
         return plain
-    plain = {**plain, "Config": _drop_empty(plain["Config"], _CONTAINERS_ONLY)}
-    if version < SINCE:
+    plain = {**plain, "Config": _drop_empty(plain["Config"], _CONTAINER_ONLY_FIELDS)}
+    if version < LEGACY_FIELDS_REMOVED_IN:
         return plain
-    adapted = _drop_empty(plain, _IMAGE)
+    adapted = _drop_empty(plain, _OMITEMPTY_IMAGE_FIELDS)
     for name in ("Container", "ContainerConfig"):  # removed from the API in 1.45
         adapted.pop(name, None)
-    return {**adapted, "Config": _drop_empty(plain["Config"], _IMAGE_CONFIG)}
+    return {**adapted, "Config": _drop_empty(plain["Config"], _OMITEMPTY_CONFIG_FIELDS)}
 
 
-def adapt_stats(plain: Plain) -> Plain:
+def adapt_stats(plain: PlainJson) -> PlainJson:
     """Return a sample of statistics with the member `os_type`."""
     return {"os_type": "linux", **plain}
 
 
-def _drop_empty(plain: Mapping[str, Any], empty: tuple[str, ...]) -> Plain:
+def _drop_empty(plain: Mapping[str, Any], names: tuple[str, ...]) -> PlainJson:
     """Return a copy of the object without the fields in `names` that are empty."""
-    return {name: value for name, value in plain.items() if value or name not in empty}
+    return {name: value for name, value in plain.items() if value or name not in names}

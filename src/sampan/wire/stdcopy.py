@@ -24,7 +24,7 @@ class Stream(IntEnum):
     SYSTEM = 3
 
 
-def frame(stream: Stream, payload: bytes) -> bytes:
+def encode_frame(stream: Stream, payload: bytes) -> bytes:
     """Return the payload prefixed with the stream's 8-byte header."""
     return HEADER.pack(stream, len(payload)) + payload
 

@@ -298,7 +298,7 @@ class Created(Wire, frozen=True, kw_only=True):
     ID: str
 
 
-class EditionView(Wire, frozen=True, kw_only=True):
+class RevisionView(Wire, frozen=True, kw_only=True):
     """One version of a secret's or config's content. A Sampan extension."""
 
     Number: int
@@ -310,13 +310,13 @@ class SecretView(StoredView, frozen=True, kw_only=True):
 
     OMITEMPTY = frozenset({"Editions"})
     Spec: SecretSpec
-    Editions: list[EditionView] | None = None
+    Editions: list[RevisionView] | None = None
 
 
 class ConfigView(StoredView, frozen=True, kw_only=True):
     OMITEMPTY = frozenset({"Editions"})
     Spec: ConfigSpec
-    Editions: list[EditionView] | None = None
+    Editions: list[RevisionView] | None = None
 
 
 # --- /info --------------------------------------------------------------------------------------

@@ -30,14 +30,14 @@ class ApiVersion(NamedTuple):
         return f"{self.major}.{self.minor}"
 
 
-MINIMUM = ApiVersion(1, 24)
-MAXIMUM = ApiVersion(1, 57)
+MIN_API_VERSION = ApiVersion(1, 24)
+MAX_API_VERSION = ApiVersion(1, 57)
 
 
 class VersionTooOld(InvalidArgument):
     def __init__(self, version: str) -> None:
         super().__init__(
-            f"client version {version} is too old. Minimum supported API version is {MINIMUM}, "
+            f"client version {version} is too old. Minimum supported API version is {MIN_API_VERSION}, "
             "please upgrade your client to a newer version"
         )
 
@@ -45,7 +45,7 @@ class VersionTooOld(InvalidArgument):
 class VersionTooNew(InvalidArgument):
     def __init__(self, version: str) -> None:
         super().__init__(
-            f"client version {version} is too new. Maximum supported API version is {MAXIMUM}"
+            f"client version {version} is too new. Maximum supported API version is {MAX_API_VERSION}"
         )
 
 
@@ -60,11 +60,11 @@ def split_path(path: str) -> tuple[ApiVersion, str]:
     """Split a path into its API version and the rest. Raises VersionTooOld or VersionTooNew."""
     match = _PREFIX.fullmatch(path)
     if match is None:
-        return MAXIMUM, path
+        return MAX_API_VERSION, path
     text, rest = match.groups()
     version = parse_version(text)
-    if version < MINIMUM:
+    if version < MIN_API_VERSION:
         raise VersionTooOld(text)
-    if version > MAXIMUM:
+    if version > MAX_API_VERSION:
         raise VersionTooNew(text)
     return version, rest or "/"

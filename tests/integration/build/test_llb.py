@@ -43,12 +43,12 @@ def test_files_and_programs_on_an_image(solved, shown, context):
     (context / "a").write_text("local\n")
     (context / "b").write_text("not asked for")
     actions = [
-        FileAction(input=0, secondaryInput=-1, output=-1, mkdir=llb.DirectoryMaking("/made")),
-        FileAction(2, -1, -1, mkfile=llb.FileMaking("/made/first", 0o600, b"made\n")),
+        FileAction(input=0, secondaryInput=-1, output=-1, mkdir=llb.MkDirAction("/made")),
+        FileAction(2, -1, -1, mkfile=llb.MkFileAction("/made/first", 0o600, b"made\n")),
         FileAction(
             3, 1, -1, copy=llb.CopyAction(mode=-1, src="/", dest="/made", dirCopyContents=True)
         ),
-        FileAction(4, -1, 0, rm=llb.Removal("/etc/group")),
+        FileAction(4, -1, 0, rm=llb.RmAction("/etc/group")),
     ]
     bind = ExecMount(input=1, dest="/src", output=-1, readonly=True)
     run = shell("cat first /src/a >all; echo $NAME >>all; ls /src >>all", bind)
@@ -88,7 +88,7 @@ def test_differences_are_put_on_other_states(solved, shown):
     run = shell("rm /bin/rm; echo new > /new")
     diff = LlbOp(diff=llb.DiffOp(llb.DiffInput(0), llb.DiffInput(1)))
     merge = LlbOp(merge=llb.MergeOp([llb.MergeInput(0), llb.MergeInput(1)]))
-    other = FileAction(0, -1, 0, mkfile=llb.FileMaking("/other", 0o644, b"other\n"))
+    other = FileAction(0, -1, 0, mkfile=llb.MkFileAction("/other", 0o644, b"other\n"))
     ops = (IMAGE, []), (run, [0]), (diff, [0, 1]), (files(other), [0]), (merge, [3, 2])
     solved("t-merge", *ops)
     told = "cat /new /other; test -e /bin/rm || echo gone"
@@ -97,7 +97,7 @@ def test_differences_are_put_on_other_states(solved, shown):
 
 def test_an_action_copies_from_another_one(solved, shown):
     actions = [
-        FileAction(-1, -1, -1, mkfile=llb.FileMaking("/first", 0o644, b"1\n")),
+        FileAction(-1, -1, -1, mkfile=llb.MkFileAction("/first", 0o644, b"1\n")),
         FileAction(
             0,
             1,

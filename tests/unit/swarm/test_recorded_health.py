@@ -11,7 +11,7 @@ from sampan.recorder.swarm import view as swarm_view
 from sampan.recorder.swarm import watch as swarm_watch
 from sampan.swarm.control.services import start_job
 from sampan.swarm.states import NodeState, TaskState
-from sampan.wire.recorder.records import SubjectStory
+from sampan.wire.recorder.records import SubjectTimeline
 from simulation.objects import GLOBAL_JOB, change, job, spec
 from simulation.virtual import NANOS
 
@@ -51,7 +51,7 @@ class Manager:
 
     async def explain(self, name):
         await sleep(2)
-        return self.view.extend_timeline(SubjectStory(Subject=self.view.find_subject(name)), 0)
+        return self.view.extend_timeline(SubjectTimeline(Subject=self.view.find_subject(name)), 0)
 
 
 @pytest.mark.parametrize("mode", [job(), job(1, 2), GLOBAL_JOB])

@@ -24,4 +24,4 @@ def test_modes_are_gos(mode, expected):
 
 def test_path_stat_header_is_base64_json():
     facts = {"name": "f", "size": 3, "mode": 420, "mtime": "2026-01-01T00:00:00Z", "linkTarget": ""}
-    assert json.loads(base64.b64decode(PathStat(**facts).header())) == facts
+    assert json.loads(base64.b64decode(PathStat(**facts).encode_header())) == facts

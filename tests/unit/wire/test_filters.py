@@ -42,11 +42,11 @@ def test_malformed_filters_are_invalid(text):
 
 
 def test_booleans_take_dockers_spellings():
-    assert parse('{"dangling":["1"]}').boolean("dangling")
-    assert not parse('{"dangling":["false"]}').boolean("dangling")
+    assert parse('{"dangling":["1"]}').get_boolean("dangling")
+    assert not parse('{"dangling":["false"]}').get_boolean("dangling")
     for values in ('"maybe"', '"1","0"'):
         with pytest.raises(InvalidFilter):
-            parse(f'{{"dangling":[{values}]}}').boolean("dangling")
+            parse(f'{{"dangling":[{values}]}}').get_boolean("dangling")
 
 
 def test_patterns_are_found_anywhere_and_others_taken_as_they_are():

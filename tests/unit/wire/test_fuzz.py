@@ -12,7 +12,7 @@ from sampan.wire import codec, filters
 from sampan.wire.containers import CreateRequest
 from sampan.wire.execs import ExecCreate
 from sampan.wire.networks import NetworkCreate
-from sampan.wire.stdcopy import HEADER, Demultiplexer, Stream, frame
+from sampan.wire.stdcopy import HEADER, Demultiplexer, Stream, encode_frame
 from sampan.wire.volumes import VolumeCreate
 
 KEYS = st.sampled_from(
@@ -58,7 +58,7 @@ def test_filters(text):
             parsed.match_labels({"x": "1"}, key=key)
             parsed.match_pattern(key, "x")
             with suppress(SampanError):
-                parsed.boolean(key)
+                parsed.get_boolean(key)
 
 
 @FEW
@@ -67,7 +67,7 @@ def test_filters(text):
     st.lists(st.integers(1, 30), min_size=1, max_size=8),
 )
 def test_streams_come_apart_however_they_are_cut(frames, cuts):
-    data = b"".join(frame(stream, payload) for stream, payload in frames)
+    data = b"".join(encode_frame(stream, payload) for stream, payload in frames)
     demultiplexer = Demultiplexer()
     decoded = []
     at = 0

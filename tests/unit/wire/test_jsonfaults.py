@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sampan.wire.jsonfaults import find_fault
+from sampan.wire.jsonfaults import find_syntax_error
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ from sampan.wire.jsonfaults import find_fault
     ],
 )
 def test_faults_are_named(text, words):
-    assert find_fault(text.encode()) == words
+    assert find_syntax_error(text.encode()) == words
 
 
 VALUES = st.recursive(
@@ -48,9 +48,9 @@ VALUES = st.recursive(
 @given(VALUES, st.sampled_from([None, 1]))
 @settings(max_examples=60)
 def test_what_is_json_has_none(value, indent):
-    assert find_fault(json.dumps(value, indent=indent).encode()) is None
+    assert find_syntax_error(json.dumps(value, indent=indent).encode()) is None
 
 
 def test_a_long_body_is_not_gone_through_again():
-    assert find_fault(b"[" + b"1," * 20_000) == "unexpected EOF"
-    assert find_fault(b"[" + b"1," * 40_000) is None
+    assert find_syntax_error(b"[" + b"1," * 20_000) == "unexpected EOF"
+    assert find_syntax_error(b"[" + b"1," * 40_000) is None

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from sampan.wire import versions
-from sampan.wire.versions import MAXIMUM, ApiVersion, parse_version, split_path
+from sampan.wire.versions import MAX_API_VERSION, ApiVersion, parse_version, split_path
 
 
 def test_the_reported_version_has_one_number_of_three_parts_and_our_name():
@@ -19,9 +19,9 @@ def test_order_is_numeric():
 
 def test_paths_are_split():
     assert split_path("/v1.41/containers/json") == (ApiVersion(1, 41), "/containers/json")
-    assert split_path("/containers/json") == (MAXIMUM, "/containers/json")
+    assert split_path("/containers/json") == (MAX_API_VERSION, "/containers/json")
     assert split_path("/v1.41") == (ApiVersion(1, 41), "/")
-    assert split_path("/volumes/v1.2") == (MAXIMUM, "/volumes/v1.2")
+    assert split_path("/volumes/v1.2") == (MAX_API_VERSION, "/volumes/v1.2")
 
 
 def test_range_is_enforced():

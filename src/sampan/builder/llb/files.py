@@ -30,11 +30,11 @@ from sampan.lib.structs import Collaborator
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
 from sampan.wire.buildkit.llb import (
     CopyAction,
-    DirectoryMaking,
     FileAction,
-    FileMaking,
+    MkDirAction,
+    MkFileAction,
     Owner,
-    Removal,
+    RmAction,
     User,
 )
 from sampan.wire.buildkit.protobuf import encode
@@ -142,7 +142,7 @@ def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None
         raise Unsupported("this file action of LLB is not supported")
 
 
-def _make_file(root: Path, action: FileMaking) -> None:
+def _make_file(root: Path, action: MkFileAction) -> None:
     target = resolve_beneath(root, action.path)
     if target.exists() and not target.is_file():  # the image may have a device or pipe there
         raise InvalidArgument(f"mkfile {action.path}: exists and is not a regular file")
@@ -153,7 +153,7 @@ def _make_file(root: Path, action: FileMaking) -> None:
     _set_time(target, action.timestamp)
 
 
-def _make_directory(root: Path, action: DirectoryMaking) -> None:
+def _make_directory(root: Path, action: MkDirAction) -> None:
     target = resolve_beneath(root, action.path)
     if target.is_dir():
         return
@@ -206,7 +206,7 @@ def _is_non_root_directory(selection: SelectedSource) -> bool:
     return selection.is_directory and bool(selection.path)
 
 
-def _remove_all(root: Path, removal: Removal) -> None:
+def _remove_all(root: Path, removal: RmAction) -> None:
     """Remove the path of an LLB rm action below `root`, or all its wildcard matches."""
     if not (removal.allowWildcard and _WILDCARD.search(removal.path)):
         _remove(root, removal.path, missing_ok=removal.allowNotFound)

@@ -19,7 +19,7 @@ from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
 from sampan.lib.units import NANOS
-from sampan.wire.recorder.moments import parse_moment_end_s
+from sampan.wire.recorder.moments import parse_period_end_s
 
 _REMOTE_SCHEMES = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIAL_ENV_PREFIXES = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
@@ -124,7 +124,7 @@ def _parse_backup_selector(text: str) -> dict[str, object]:
         return {"backup": ""}
     if not set(text) <= _HEX_DIGITS:  # "12d" is an ID prefix, not a duration
         with suppress(ValueError):
-            return {"until_s": int(parse_moment_end_s(text, time.time()))}
+            return {"until_s": int(parse_period_end_s(text, time.time()))}
     return {"backup": text}
 
 

@@ -149,7 +149,7 @@ class SessionServices:
         sink = DirectorySink(output.path)
         try:
             await FileReceiver(stream, sink, lambda _: None).run()
-            if output.clears and stream.headers.get(wire.WHOLE_HEADER):
+            if output.clears and stream.headers.get(wire.MULTI_PLATFORM_HEADER):
                 sink.remove_unannounced()
         finally:
             sink.close()

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct
 
 from sampan.daemon.configuration.settings import Setting, SettingKind
-from sampan.wire.versions import MAXIMUM, parse_version
+from sampan.wire.versions import MAX_API_VERSION, parse_version
 
 
 class FixedSetting(Struct, frozen=True):
@@ -49,7 +49,9 @@ def _accept_any(_: Any) -> bool:
 
 def _is_supported_api_version(version: str) -> bool:
     """Return whether `version` is an API version that isn't newer than ours."""
-    return re.fullmatch(r"\d+\.\d+", version) is not None and parse_version(version) <= MAXIMUM
+    return (
+        re.fullmatch(r"\d+\.\d+", version) is not None and parse_version(version) <= MAX_API_VERSION
+    )
 
 
 def _are_foreign_options(options: Any) -> bool:
@@ -132,7 +134,7 @@ FIXED_SETTINGS = (
     *_declare_fixed(
         "/min-api-version",
         _TEXT,
-        f"the highest API version is {MAXIMUM}",
+        f"the highest API version is {MAX_API_VERSION}",
         _is_supported_api_version,
     ),
     *_declare_fixed("/disable-legacy-registry", _BOOLEAN, "this setting is obsolete", _accept_any),

@@ -249,7 +249,7 @@ def matches_filters(record: CacheRecord, filters: Filters) -> bool:
     """Return whether a record passes the filters, apart from those by age."""
     flags = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
     for name, value in flags.items():
-        if name in filters and filters.boolean(name, default=True) != value:
+        if name in filters and filters.get_boolean(name, default=True) != value:
             return False
     return (
         filters.match_labels({})

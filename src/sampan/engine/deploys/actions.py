@@ -122,7 +122,10 @@ class StepActions(ContainerOperation, kw_only=True):
         self, run: ChangeRun, step: DeployStep, actions: Iterable[TargetAction]
     ) -> list[Container]:
         return list(
-            map(self.containers.get_current, run.get_service(step.service).list_with(*actions))
+            map(
+                self.containers.get_current,
+                run.get_service(step.service).list_containers_with(*actions),
+            )
         )
 
     # --- data -------------------------------------------------------------------------------------
@@ -135,7 +138,7 @@ class StepActions(ContainerOperation, kw_only=True):
         containers: list[Container] = []
         for service in run.target.Services:
             if service.WantsSnapshot:
-                replaced = service.list_with(TargetAction.RECREATE, TargetAction.REPLACE)
+                replaced = service.list_containers_with(TargetAction.RECREATE, TargetAction.REPLACE)
                 containers += map(self.containers.get_current, replaced)
         if containers:
             await self.data.data.snapshot_all(containers, run.intent.entry.Snapshot)
@@ -191,7 +194,7 @@ class StepActions(ContainerOperation, kw_only=True):
 
     async def _create(self, run: ChangeRun, step: DeployStep) -> None:
         service = run.get_service(step.service)
-        members = service.list_with(TargetAction.CREATE, TargetAction.RECREATE)
+        members = service.list_containers_with(TargetAction.CREATE, TargetAction.RECREATE)
         await gather_all(*(self._create_replica(run, service, member) for member in members))
 
     async def _create_replica(
@@ -255,7 +258,9 @@ class StepActions(ContainerOperation, kw_only=True):
     async def _stop_pid_sharers(self, run: ChangeRun, owner: Container) -> None:
         """Stop the outdated containers in a PID namespace, before the kernel kills them."""
         for service in run.target.Services:
-            for sharer in map(self.containers.find_old, service.list_with(TargetAction.RECREATE)):
+            for sharer in map(
+                self.containers.find_old, service.list_containers_with(TargetAction.RECREATE)
+            ):
                 if sharer and sharer.host.PidMode == f"container:{owner.id}":
                     await self._stop_pid_sharers(run, sharer)
                     await self.containers.stop(run, sharer, service)
@@ -269,7 +274,7 @@ class StepActions(ContainerOperation, kw_only=True):
         """
         units = map_units(run.target)
         unit = {step.service, *(name for name, owner in units.items() if owner == step.service)}
-        changed = {service.Name for service in run.target.Services if not service.is_kept}
+        changed = {service.Name for service in run.target.Services if not service.is_unchanged}
         for service in map(run.get_service, sorted(unit)):
             for dependency in service.DependsOn:
                 if dependency.Service not in unit and changed & {service.Name, dependency.Service}:
@@ -370,7 +375,7 @@ class StepActions(ContainerOperation, kw_only=True):
 
     async def _await_drained(self, run: ChangeRun, step: DeployStep) -> None:
         """Wait until the service's replaced containers have been removed."""
-        replaced = run.get_service(step.service).list_with(TargetAction.REPLACE)
+        replaced = run.get_service(step.service).list_containers_with(TargetAction.REPLACE)
         await wait_until(lambda: not any(member.Id in self.registry for member in replaced))
 
     async def _check(self, run: ChangeRun, step: DeployStep) -> None:

@@ -169,7 +169,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         """Return the services whose old containers must stop before the new ones start."""
         services = set(map_units(target).values())
         for service in target.Services:
-            for member in service.list_with(TargetAction.REPLACE)[:1]:
+            for member in service.list_containers_with(TargetAction.REPLACE)[:1]:
                 template = get_template(member)
                 config = self._drop_future_references(template.Config, target)
                 options = ReplaceOptions(template.Platform or None, template.ImageId)

@@ -120,7 +120,7 @@ def _list_suspended(run: ChangeRun, replicas: Replicas) -> list[str]:
         for service in run.target.Services
         if any(
             member.Name in stopped
-            for member in service.list_with(TargetAction.SUSPEND, TargetAction.RESTART)
+            for member in service.list_containers_with(TargetAction.SUSPEND, TargetAction.RESTART)
         )
     ]
 

@@ -42,7 +42,7 @@ class ServiceReplacement:
         self._registry = unit.containers.registry
         self._journal = journal
         self._throttle = throttle
-        self._members = unit.owner.list_with(TargetAction.REPLACE)
+        self._members = unit.owner.list_containers_with(TargetAction.REPLACE)
 
     async def replace_all(self) -> None:
         """Replace the outdated replicas, one at a time. Raises as `Replacer.replace` does."""

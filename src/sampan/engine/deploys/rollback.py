@@ -149,7 +149,7 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
             Jobs=await self._plan_jobs(draft),
         )
         data = _plan_data(draft) if choice.restores_data else None
-        is_noop = all(service.is_kept for service in target.Services)
+        is_noop = all(service.is_unchanged for service in target.Services)
         is_noop &= not (target.Removals or target.Jobs or data or list_partially_applied(entries))
         if is_noop and request.To is None and not request.Cancelled:
             release = max(releases.values(), default=0)
@@ -406,7 +406,11 @@ def _build_preview(draft: _Draft, target: DeployTarget) -> RollbackPreview:
     )
     releases = " and ".join(map(str, sorted(set(draft.choice.record.Releases.values()))))
     subject = ", ".join(draft.request.Services) or draft.key
-    if not all(service.is_kept for service in target.Services) or target.Removals or target.Jobs:
+    if (
+        not all(service.is_unchanged for service in target.Services)
+        or target.Removals
+        or target.Jobs
+    ):
         summary = f"Rolling back {subject} from {source} to release {releases}"
     elif draft.choice.restores_data:
         summary = f"Rolling back only the data of {subject}"

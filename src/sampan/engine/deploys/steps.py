@@ -111,7 +111,9 @@ def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
     irreversible = {StepKind.REMOVE_CONFLICTS.value}
     for service in intent.target.Services:
         irreversible.add(StepKind.PRE_START.make_id(service.Name))
-        if service.list_with(TargetAction.RECREATE) or (service.IsMigration and service.has_new):
+        if service.list_containers_with(TargetAction.RECREATE) or (
+            service.IsMigration and service.has_new
+        ):
             irreversible.add(StepKind.START.make_id(service.Name))
         replacement = StepKind.REPLACE.make_id(service.Name)
         is_undone = replacement in progress.failures and len(service.Containers) == 1
@@ -182,13 +184,13 @@ class _StepPlanner:
         return {step.id}
 
     def _is_replaced(self, name: str) -> bool:
-        return bool(self._services[name].list_with(TargetAction.REPLACE))
+        return bool(self._services[name].list_containers_with(TargetAction.REPLACE))
 
     def _plan_creations(self) -> None:
         """Create containers before any start, so that errors surface as early as possible."""
         stops: set[str] = set()
         for service in self._target.Services:
-            if service.list_with(TargetAction.SUSPEND):
+            if service.list_containers_with(TargetAction.SUSPEND):
                 stops |= self._add(StepKind.STOP, service.Name)
         self._creations |= stops
         deferred = set(self._units)  # services that refer to a container which doesn't exist yet
@@ -197,7 +199,7 @@ class _StepPlanner:
             referenced = owners | list_linked(self._target, service)
             if referenced & deferred or any(map(self._is_replaced, owners)):
                 deferred.add(service.Name)
-            elif service.list_with(TargetAction.CREATE, TargetAction.RECREATE):
+            elif service.list_containers_with(TargetAction.CREATE, TargetAction.RECREATE):
                 needs = map(StepKind.CREATE.make_id, referenced)
                 self._creations |= self._add(
                     StepKind.CREATE, service.Name, after=stops, needs=needs
@@ -224,14 +226,14 @@ class _StepPlanner:
         for dependency in sorted(self._list_dependencies(name)):
             after |= self._plan_service(dependency)
         steps = self._add(StepKind.AWAIT, name, after=after | self._plan_drains(service))
-        if service.list_with(TargetAction.CREATE, TargetAction.RECREATE):
+        if service.list_containers_with(TargetAction.CREATE, TargetAction.RECREATE):
             steps |= self._add(StepKind.CREATE, name, needs=steps)
         if service.Hooks.PreStart:
             steps |= self._add(StepKind.PRE_START, name, needs=steps)
         steps |= self._plan_start(service, steps)
         if self._is_replaced(name):
             steps |= self._add(StepKind.REPLACE, name, needs=steps)
-        if service.list_with(TargetAction.RESTART):
+        if service.list_containers_with(TargetAction.RESTART):
             steps |= self._add(StepKind.RESTART, name, needs=steps)
         self._final_steps[name] = steps
         return steps
@@ -239,10 +241,12 @@ class _StepPlanner:
     def _plan_start(self, service: TargetService, needs: set[str]) -> set[str]:
         name = service.Name
         is_rollback = self._intent.entry.Rollback is not None
-        if not service.list_with(*STARTED_ACTIONS) or (is_rollback and service.IsMigration):
+        if not service.list_containers_with(*STARTED_ACTIONS) or (
+            is_rollback and service.IsMigration
+        ):
             return set()
         repairs = {StepKind.RESTORE_DATA.value, StepKind.STOP.make_id(name)}
-        if service.list_with(TargetAction.RECREATE) and not service.IsMigration:
+        if service.list_containers_with(TargetAction.RECREATE) and not service.IsMigration:
             repairs.add(StepKind.CREATE.make_id(name))
         steps = self._add(StepKind.START, name, needs=needs, repairs=repairs)
         if service.Hooks.PostStart:
@@ -263,7 +267,11 @@ class _StepPlanner:
         is_strict = (
             service.IsMigration
             or service.Name in self._intent.stop_first
-            or bool(hooks.PreStart or hooks.PostStart or service.list_with(TargetAction.RESTART))
+            or bool(
+                hooks.PreStart
+                or hooks.PostStart
+                or service.list_containers_with(TargetAction.RESTART)
+            )
         )
         drains: set[str] = set()
         for name in collect_reachable(
@@ -271,6 +279,6 @@ class _StepPlanner:
         ):
             replacement = StepKind.REPLACE.make_id(name)
             is_ordered = is_strict or self._services[name].Hooks.PreStop
-            if replacement in self._steps and is_ordered and not service.is_kept:
+            if replacement in self._steps and is_ordered and not service.is_unchanged:
                 drains |= self._add(StepKind.DRAIN, name, needs=[replacement])
         return drains

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from sampan.engine.diagnosis.evidence import ContainerEvidence, Explanation
 from sampan.wire.recorder.commands import join_command
-from sampan.wire.recorder.wording import format_span
+from sampan.wire.recorder.wording import format_rough_duration
 
 
 def _format_mapping(evidence: ContainerEvidence, host_port: int, container_port: int) -> str:
@@ -73,6 +73,6 @@ def explain_no_listener(evidence: ContainerEvidence) -> Explanation | None:
     logs = join_command(["sampan", "logs", evidence.container.display_name])
     return Explanation(
         f"nothing listens on container {_format_ports(evidence.published)}, "
-        f"{format_span(evidence.uptime_s)} after the start",
+        f"{format_rough_duration(evidence.uptime_s)} after the start",
         f"check with `{logs}` whether the application is still starting",
     )

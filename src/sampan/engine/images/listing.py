@@ -102,7 +102,7 @@ class ImageListing(StoreUser, kw_only=True):
         """Return the matching images' summaries and records; `all_` adds intermediate ones."""
         matches = compile_filters(self.images, filters)
         names = self.images.list_all_tags(), self.images.list_all_digests()
-        if filters.get("reference") or not filters.boolean("dangling", default=True):
+        if filters.get("reference") or not filters.get_boolean("dangling", default=True):
             images_by_id = self.images.get_many({*names[0], *names[1]})
         elif all_:
             images_by_id = self.images.list()
@@ -171,7 +171,7 @@ def _select_names(
         if not references and not digests:
             return None
     if "dangling" in filters:
-        dangling = filters.boolean("dangling")
+        dangling = filters.get_boolean("dangling")
         if (dangling and references) or not (dangling or references or digests):
             return None
     return ListedImage(

@@ -35,7 +35,7 @@ class ImagePruner(StoreUser, kw_only=True):
         """
         filters = filters or Filters()
         filters.check_keys(FILTERS)
-        dangling = filters.boolean("dangling", default=True)
+        dangling = filters.get_boolean("dangling", default=True)
         matches = compile_filters(self.images, filters)
         total = RemovalReport()
         retained = await self.exclusions.list_all()
@@ -71,7 +71,7 @@ class ImagePruner(StoreUser, kw_only=True):
             if image.id not in excluded and matches(image)
             if all(user.container_id in removed_ids for user in self.users.list_users(image.id))
         ]
-        dangling = filters.boolean("dangling", default=True)
+        dangling = filters.get_boolean("dangling", default=True)
         return await self.workers.run(self._list_prunable_names, unused, dangling)
 
     def _list_prunable_names(self, unused: Sequence[Image], dangling: bool) -> list[str]:

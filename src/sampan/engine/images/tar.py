@@ -38,7 +38,7 @@ from sampan.store.layout.load import ImageLoader, LoadedImage
 from sampan.store.layout.save import ImageSaver
 from sampan.store.layout.save_published import PublishedCopy, find_published_copy
 from sampan.store.storage import StoreUser
-from sampan.wire.progress import Progress, failure
+from sampan.wire.progress import Progress, make_error_message
 
 
 class _ImportPlan(Struct, frozen=True):
@@ -142,9 +142,11 @@ class Loader(StoreUser, kw_only=True):
                 async for item in items:
                     yield item
             except SampanError as error:
-                yield failure(error.message)
+                yield make_error_message(error.message)
             except OSError as error:
-                yield failure(StorageFailed(what="failed to load image", error=error).message)
+                yield make_error_message(
+                    StorageFailed(what="failed to load image", error=error).message
+                )
 
 
 class Saver(StoreUser, kw_only=True):

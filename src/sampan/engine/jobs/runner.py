@@ -35,7 +35,7 @@ from sampan.rpc import jobs
 from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunCause, RunExitCode
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
-from sampan.wire.recorder.wording import format_span
+from sampan.wire.recorder.wording import format_rough_duration
 
 log = logging.getLogger(__name__)
 
@@ -353,7 +353,7 @@ class JobRunner:
             and self._overrun_run_id != self.run.id
         ):
             self._overrun_run_id = self.run.id
-            age = format_span((now_ns - self.run.started_at_nano) / NANOS)
+            age = format_rough_duration((now_ns - self.run.started_at_nano) / NANOS)
             detail = f"the previous run has been running for {age}; `sampan job cancel` stops it"
             self._report("open", what="was skipped", detail=detail)
 

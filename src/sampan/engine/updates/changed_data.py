@@ -77,7 +77,7 @@ class ChangedData(ContainerOperation, kw_only=True):
         changed = {
             outcome.Place
             for outcome in unsettled.outcomes
-            if outcome.Snapshot and outcome.Result is not DataResult.SET_BACK
+            if outcome.Snapshot and outcome.Result is not DataResult.REVERTED
         }
         updated = self.histories.list_updated_by(container.history_key, unsettled.number)
         writers = []

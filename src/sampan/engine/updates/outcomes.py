@@ -17,12 +17,12 @@ def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
     clauses = [
         describe_outcome(outcome)
         for outcome in outcomes
-        if outcome.Result is not DataResult.OF_DEPENDENCY
+        if outcome.Result is not DataResult.DEPENDENCY
     ]
     needed = [
         describe_volume(outcome.Place)
         for outcome in outcomes
-        if outcome.Result is DataResult.OF_DEPENDENCY
+        if outcome.Result is DataResult.DEPENDENCY
     ]
     if needed:
         clauses.append(f"{', '.join(needed)} of its dependencies may have been changed")
@@ -32,7 +32,7 @@ def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
 def describe_outcome(outcome: DataOutcome) -> str:
     location = describe_volume(outcome.Place)
     match outcome.Result:
-        case DataResult.SET_BACK:
+        case DataResult.REVERTED:
             detail = f" ({outcome.Why})" if outcome.Why else ""
             return f"{location} was reverted, and the replaced content is kept as {outcome.Snapshot}{detail}"
         case DataResult.CHANGED:
@@ -47,7 +47,7 @@ def add_served_clients_warning(outcomes: Sequence[DataOutcome]) -> list[DataOutc
     """Return the outcomes, with a warning in each one that has reverted clients' writes."""
     warning = "the new container may have served clients, and only that snapshot has their writes"
     return [
-        replace(outcome, Why=warning) if outcome.Result is DataResult.SET_BACK else outcome
+        replace(outcome, Why=warning) if outcome.Result is DataResult.REVERTED else outcome
         for outcome in outcomes
     ]
 
@@ -64,9 +64,7 @@ def can_revert(outcomes: Sequence[DataOutcome]) -> bool:
 
 
 def has_dependency_snapshot(outcomes: Sequence[DataOutcome]) -> bool:
-    return any(
-        outcome.Result is DataResult.OF_DEPENDENCY and outcome.Snapshot for outcome in outcomes
-    )
+    return any(outcome.Result is DataResult.DEPENDENCY and outcome.Snapshot for outcome in outcomes)
 
 
 def merge_outcomes(

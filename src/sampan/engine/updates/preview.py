@@ -8,17 +8,17 @@ from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.labels import read_labels
 from sampan.wire.containers import CreateRequest
-from sampan.wire.projects.replacement import PlaceForecast, UpdateForecast
+from sampan.wire.projects.replacement import MountPreview, UpdatePreview
 
 
 async def preview_update(
     replacer: Replacer, old: Container, request: CreateRequest
-) -> UpdateForecast:
+) -> UpdatePreview:
     """Preview a container's replacement, using the same rules as the update."""
     new, downtime_reason = await _plan_successor(replacer, old, request)
     policy = read_policy(read_labels(request.Labels))
     if not downtime_reason:
-        return UpdateForecast(Pause="", Places=[])
+        return UpdatePreview(Pause="", Places=[])
     reasons = await replacer.watch.data.plan(new, policy.snapshot, own_ids=[old.id])
     reported_binds = replacer.histories.list_reported_binds(old.history_key)
     previews = []
@@ -29,16 +29,16 @@ async def preview_update(
             and await replacer.watch.data.can_snapshot(location, new)
         ):
             # The change's snapshot includes shared data; `rollback --with-data` restores it.
-            previews.append(PlaceForecast(Place=location.name))
+            previews.append(MountPreview(Place=location.name))
             continue
-        preview = PlaceForecast(
+        preview = MountPreview(
             Place=location.name,
             Obstacle=reason,
             IsAutomatic=not reason and (location.is_volume or policy.snapshot == "true"),
             IsNews=location.name not in reported_binds,
         )
         previews.append(preview)
-    return UpdateForecast(Pause=downtime_reason, Places=previews)
+    return UpdatePreview(Pause=downtime_reason, Places=previews)
 
 
 async def _plan_successor(

@@ -49,7 +49,7 @@ class DataReverter(ContainerOperation, kw_only=True):
             for location in await self.claims.users.list_writable_sources(needed):
                 if location.path not in own_paths:
                     fallback = await self._make_change_snapshot_outcome(new, location, reason="")
-                    outcomes[location.name] = replace(fallback, Result=DataResult.OF_DEPENDENCY)
+                    outcomes[location.name] = replace(fallback, Result=DataResult.DEPENDENCY)
         migrations = {  # with the containers whose data each could reach
             migration.name: [migration, *self.data.list_dependencies([migration])]
             for migration in (self._list_migrations(new, needed, change) if change else ())
@@ -90,7 +90,7 @@ class DataReverter(ContainerOperation, kw_only=True):
     ) -> DataOutcome:
         """Return the outcome for data that a migration could reach before the update began."""
         reason = f"{migration} ran before the update"
-        if previous and previous.Result is DataResult.SET_BACK:
+        if previous and previous.Result is DataResult.REVERTED:
             reason += f"; only later writes were reverted, and are kept as {previous.Snapshot}"
         outcome = await self._make_change_snapshot_outcome(new, location, reason)
         is_previous_better = previous and can_revert([previous]) and not can_revert([outcome])
@@ -116,7 +116,7 @@ class DataReverter(ContainerOperation, kw_only=True):
     async def drop_snapshots(self, new: Container, outcomes: Sequence[DataOutcome]) -> None:
         """Delete those snapshots of an undone update that equal the data."""
         unreverted = {
-            outcome.Place for outcome in outcomes if outcome.Result is not DataResult.SET_BACK
+            outcome.Place for outcome in outcomes if outcome.Result is not DataResult.REVERTED
         }
         for location in await self.claims.users.list_writable_sources([new]):
             if new.replacement_state.snapshot and location.name not in unreverted:
@@ -211,4 +211,4 @@ class DataReverter(ContainerOperation, kw_only=True):
 
 def _make_reverted_outcome(location: DataLocation, undo_snapshot: VolumeSnapshot) -> DataOutcome:
     snapshot_ref = undo_snapshot.name if location.is_volume else str(undo_snapshot.folder)
-    return DataOutcome(Place=location.name, Result=DataResult.SET_BACK, Snapshot=snapshot_ref)
+    return DataOutcome(Place=location.name, Result=DataResult.REVERTED, Snapshot=snapshot_ref)

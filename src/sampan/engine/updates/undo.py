@@ -58,7 +58,7 @@ class DataReport(Struct, frozen=True):
         """Return whether the data may differ from its state before the update."""
         if not self.outcomes:
             return bool(self.text)
-        return any(outcome.Result is not DataResult.SET_BACK for outcome in self.outcomes)
+        return any(outcome.Result is not DataResult.REVERTED for outcome in self.outcomes)
 
     @property
     def alert_text(self) -> str:
@@ -77,7 +77,7 @@ class DataReport(Struct, frozen=True):
             text += f"; to revert it, run: {self.command}"
         if self.command:
             text += "\nThat command also reverts what anyone else has written since the snapshot."
-        elif any(outcome.Result is DataResult.OF_DEPENDENCY for outcome in self.outcomes):
+        elif any(outcome.Result is DataResult.DEPENDENCY for outcome in self.outcomes):
             text += "; without `snapshot: true`, only a backup can restore that data"
         return f"\nData: {text}"
 

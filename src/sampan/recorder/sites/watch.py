@@ -34,7 +34,7 @@ from sampan.recorder.sites.verdicts import (
     list_serving,
 )
 from sampan.recorder.store import RecorderStore
-from sampan.wire.recorder.wording import format_moment
+from sampan.wire.recorder.wording import format_local_time
 
 _REQUEST_LOG_PATH = "domains/caddy/run/requests.log"
 _LAST_REQUEST_MARK = "requests"  # the mark with the time of the last request that was counted
@@ -254,7 +254,7 @@ class SiteWatch(ContainerOperation, kw_only=True):
             now = datetime.now(UTC)
             if is_expiring(not_before, not_after, now):
                 summary = "had expired" if not_after < now else "was about to expire"
-                detail = f"it is valid {format_moment(not_after.timestamp(), 'until')}"
+                detail = f"it is valid {format_local_time(not_after.timestamp(), 'until')}"
                 yield ProblemFinding(subject, summary, detail, _DOMAINS_COMMAND)
 
     def _find_unresponsive_proxy(self) -> Iterator[ProblemFinding]:

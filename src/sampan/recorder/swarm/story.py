@@ -21,20 +21,20 @@ from sampan.swarm.orchestrator.policies import is_job
 from sampan.swarm.orchestrator.tasks import is_serving
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.tables import Tables
-from sampan.wire.recorder.records import Advice, RecordedFact, SubjectStory
+from sampan.wire.recorder.records import Advice, RecordedFact, SubjectTimeline
 
 _BY_TIME = attrgetter("Time")
 
 
-def extend_node_timeline(timeline: SubjectStory, node: Node) -> SubjectStory:
+def extend_node_timeline(timeline: SubjectTimeline, node: Node) -> SubjectTimeline:
     timeline = replace(timeline, Now=f"{node.status.state}, {node.spec.Availability or 'active'}")
     outage = check_node(node).outage
     return _set_headline(timeline, outage) if outage and not timeline.IsOpen else timeline
 
 
 def extend_service_timeline(
-    timeline: SubjectStory, service: Service, tables: Tables, since_s: float, now_ns: int
-) -> SubjectStory:
+    timeline: SubjectTimeline, service: Service, tables: Tables, since_s: float, now_ns: int
+) -> SubjectTimeline:
     """Add a service's tasks on all nodes, and the reason why tasks are missing."""
     tasks = tables.list_service_tasks(service.id)
     recorded_containers = {fact.ContainerId for fact in timeline.Facts} - {""}
@@ -83,7 +83,7 @@ def _choose_headline(
     return newer[-1] if newer and not is_recorded_failure else None
 
 
-def _set_headline(timeline: SubjectStory, headline: RecordedFact) -> SubjectStory:
+def _set_headline(timeline: SubjectTimeline, headline: RecordedFact) -> SubjectTimeline:
     """Replace the headline, and remove the parts that explained the previous headline."""
     advice = [Advice("See", headline.Command)]
     return replace(

@@ -13,7 +13,7 @@ from sampan.recorder.swarm.watch import SendAlert, SwarmHealth
 from sampan.swarm.model import Node, Service
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
-from sampan.wire.recorder.records import SubjectStory
+from sampan.wire.recorder.records import SubjectTimeline
 
 
 class ReplicaView:
@@ -31,7 +31,7 @@ class ReplicaView:
         subject = f"node {name.removeprefix('node ')}"
         return subject if self._find_node(subject) else None
 
-    def extend_timeline(self, timeline: SubjectStory, since_s: float) -> SubjectStory:
+    def extend_timeline(self, timeline: SubjectTimeline, since_s: float) -> SubjectTimeline:
         tables = self._store.tables
         if service := tables.find_named(Service, timeline.Subject):
             return extend_service_timeline(timeline, service, tables, since_s, time.time_ns())

@@ -16,7 +16,7 @@ from sampan.recorder.messages import QueuedMessage
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.swarm.leader import SWARM_SUBJECT
-from sampan.wire.recorder.records import RecordedFact, SubjectStory
+from sampan.wire.recorder.records import RecordedFact, SubjectTimeline
 
 SendAlert = Callable[[], Awaitable[bool]]  # returns False if the alert must be retried
 
@@ -39,7 +39,7 @@ class ClusterReader(Protocol):
     def find_subject(self, name: str) -> str | None:
         """Return the subject of a service's name or a node's hostname."""
 
-    def extend_timeline(self, timeline: SubjectStory, since_s: float) -> SubjectStory:
+    def extend_timeline(self, timeline: SubjectTimeline, since_s: float) -> SubjectTimeline:
         """Add the swarm's current state to what this node has recorded."""
 
     async def send_once(self, receiver_id: str, message: QueuedMessage, send: SendAlert) -> bool:

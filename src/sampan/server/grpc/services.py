@@ -19,7 +19,7 @@ from sampan.rpc.methods import make_unary_handler, read_request
 from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit.common import (
     Empty,
-    timestamp,
+    make_timestamp,
 )
 from sampan.wire.buildkit.control import (
     DiskUsageRequest,
@@ -94,8 +94,8 @@ def _make_usage_record(record: CacheRecord) -> UsageRecord:
         ID=record.id,
         InUse=record.in_use,
         Size=record.size_bytes,
-        CreatedAt=timestamp(record.created_ns),
-        LastUsedAt=timestamp(record.used_ns),
+        CreatedAt=make_timestamp(record.created_ns),
+        LastUsedAt=make_timestamp(record.used_ns),
         UsageCount=record.uses,
         Description=record.description,
         RecordType=record.kind,

@@ -37,13 +37,13 @@ class ContainerFilesRouter:
 
     async def stat(self, call: EngineCall) -> web.Response:
         path_stat = await self.archives.stat(call.params["id"], _read_path(call))
-        return web.Response(headers={STAT_HEADER: path_stat.header()})
+        return web.Response(headers={STAT_HEADER: path_stat.encode_header()})
 
     async def read(self, call: EngineCall) -> web.StreamResponse:
         """Send a path of the container as a tar archive."""
         outlet = SocketOutlet(call)
         path_stat, chunks = await self.archives.get(call.params["id"], _read_path(call), outlet)
-        headers = {STAT_HEADER: path_stat.header()}
+        headers = {STAT_HEADER: path_stat.encode_header()}
         return await streams.send_bytes(call, chunks, TAR, headers=headers, outlet=outlet)
 
     async def write(self, call: EngineCall) -> web.Response:

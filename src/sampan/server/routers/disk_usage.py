@@ -31,11 +31,13 @@ class DiskUsageRouter:
         plain = to_plain(usage)
         if usage.Images is not None:  # clients before Docker 25 expect VirtualSize
             plain["Images"] = [adapt_summary(call.version, image) for image in usage.Images]
-        if call.response_version < recent.SINCE:
+        if call.response_version < recent.LEGACY_FIELDS_REMOVED_IN:
             return call.reply_plain(plain)
         totals = compute_totals(plain, verbose=call.flag("verbose"))
         for kind in kinds - {"build-cache"}:  # the trash uses space but is not reclaimable
             totals[f"{kind.title()}Usage"]["TotalSize"] += await self._usage.measure_trash(kind)
         return call.reply_plain(
-            {**plain, **totals} if call.response_version == recent.SINCE else totals
+            {**plain, **totals}
+            if call.response_version == recent.LEGACY_FIELDS_REMOVED_IN
+            else totals
         )

@@ -61,7 +61,7 @@ class EventsRouter:
         filters = call.filters()
         content_type = _choose_content_type(call)
         prefix = _RECORD_SEPARATOR if content_type == _JSON_SEQ else b""
-        legacy_fields = call.response_version < recent.SINCE
+        legacy_fields = call.response_version < recent.LEGACY_FIELDS_REMOVED_IN
 
         async def send() -> AsyncIterator[bytes]:
             async with aclosing(self._follow(since_ns, until_ns)) as batches:
@@ -156,7 +156,7 @@ def encode(event: EngineEvent, *, legacy_fields: bool = True, **extra_fields: st
         attributes=event.attributes,
         scope=event.scope,
         time_ns=event.time_ns,
-        repeats=legacy_fields,
+        legacy_fields=legacy_fields,
     )
     return msgspec.json.encode(message | extra_fields) + b"\n"
 

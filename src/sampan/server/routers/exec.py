@@ -10,7 +10,7 @@ from sampan.server.errors import describe_error
 from sampan.server.hijack import bridge, upgrade
 from sampan.server.routes import EngineRoute
 from sampan.wire.execs import ExecCreate, ExecStart
-from sampan.wire.stdcopy import Stream, frame
+from sampan.wire.stdcopy import Stream, encode_frame
 
 
 class ExecRouter:
@@ -46,7 +46,7 @@ class ExecRouter:
         except SampanError as error:
             # The 101 is already sent, so report the error as output; inspect has the exit code.
             line = f"{describe_error(error)}\r\n".encode()
-            await stream.write(line if request.Tty else frame(Stream.STDOUT, line))
+            await stream.write(line if request.Tty else encode_frame(Stream.STDOUT, line))
             await stream.finish()
             return NoResponse()
         except BaseException:

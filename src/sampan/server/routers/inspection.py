@@ -44,7 +44,7 @@ class RowCache:
         cached = self._cache.get(row.container.id)
         if cached is not None and cached[0] == row:
             return cached
-        return row, codec.encode_part(self._adapt(summarise_row(row)))
+        return row, codec.encode_raw(self._adapt(summarise_row(row)))
 
 
 class InspectionRouter(Collaborator, kw_only=True):
@@ -70,13 +70,17 @@ class InspectionRouter(Collaborator, kw_only=True):
             limit=call.integer("limit") or 0,
             size=call.flag("size"),
         )
-        cache = self._legacy_row_cache if call.version < recent.SINCE else self._row_cache
+        cache = (
+            self._legacy_row_cache
+            if call.version < recent.LEGACY_FIELDS_REMOVED_IN
+            else self._row_cache
+        )
         return call.reply_plain(cache.encode(rows))
 
     async def inspect(self, call: EngineCall) -> web.Response:
         container = await self.inspector.inspect(call.params["id"], size=call.flag("size"))
         adapted = adapt_inspect(call.version, container)
-        if call.response_version < recent.SINCE:
+        if call.response_version < recent.LEGACY_FIELDS_REMOVED_IN:
             return call.reply(adapted)
         return call.reply_plain(recent.adapt_container(codec.to_plain(adapted)))
 
@@ -91,7 +95,9 @@ class InspectionRouter(Collaborator, kw_only=True):
         samples = self.sampler.stream(
             call.params["id"], follow=follow, one_shot=call.flag("one-shot")
         )
-        encoded = _encode_stats(samples, is_recent=call.response_version >= recent.SINCE)
+        encoded = _encode_stats(
+            samples, is_recent=call.response_version >= recent.LEGACY_FIELDS_REMOVED_IN
+        )
         return await streams.send_bytes(call, encoded, JSON, eager_headers=True)
 
 

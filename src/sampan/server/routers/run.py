@@ -29,7 +29,7 @@ from sampan.server.old_creation import RECURSIVE_READ_ONLY_SINCE, adapt_request,
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
-from sampan.wire.stdcopy import HEADER, Stream, frame
+from sampan.wire.stdcopy import HEADER, Stream, encode_frame
 
 STATUS_STREAM = 4  # a stream that Docker doesn't have
 
@@ -99,7 +99,7 @@ class _RunSession:
             return
         session = run.session
         while session is not None and (data := await session.read()):
-            yield frame(Stream.STDOUT, data) if session.tty else data
+            yield encode_frame(Stream.STDOUT, data) if session.tty else data
         outcome = await run.wait()
         status: dict[str, object] = {"StatusCode": outcome.exit_code}
         if outcome.error:

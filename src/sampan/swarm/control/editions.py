@@ -25,7 +25,7 @@ from sampan.swarm.model import Config, Edition, Secret, Service
 from sampan.swarm.store.interface import Change, ObjectMissing, OutOfDate, Store, Update
 from sampan.swarm.store.tables import Tables
 from sampan.wire.swarm import ConfigSpec, SecretSpec
-from sampan.wire.swarm_views import EditionView
+from sampan.wire.swarm_views import RevisionView
 
 MAX_EARLIER_EDITIONS = 5
 MAX_RECORD_CHARACTERS = 1_400_000  # total for all editions; etcd's default limit is 1.5 MiB
@@ -190,13 +190,13 @@ def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
     return changes
 
 
-def view_editions(item: Secret | Config) -> list[EditionView] | None:
+def view_editions(item: Secret | Config) -> list[RevisionView] | None:
     """Return the editions, newest first; None if the content never changed."""
     if item.edition == 1:
         return None
     current = Edition(number=item.edition, data="", since_ns=item.since_ns)
     return [
-        EditionView(Number=revision.number, CreatedAt=gotime.format_ns(revision.since_ns))
+        RevisionView(Number=revision.number, CreatedAt=gotime.format_ns(revision.since_ns))
         for revision in (current, *item.earlier)
     ]
 

@@ -20,7 +20,7 @@ from sampan.swarm.model import Service, Task
 from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables
 from sampan.wire.services import TaskSpec
-from sampan.wire.stdcopy import Stream, frame
+from sampan.wire.stdcopy import Stream, encode_frame
 
 LABEL_PREFIX = "com.docker.swarm"
 
@@ -94,7 +94,7 @@ class Logs:
         except SampanError as error:
             # The HTTP status is already sent. Clients print errors from the system stream.
             text = f"{error.message}\n".encode()
-            yield text if is_raw else frame(Stream.SYSTEM, text)
+            yield text if is_raw else encode_frame(Stream.SYSTEM, text)
 
 
 class _LineFormatter:
@@ -118,7 +118,7 @@ class _LineFormatter:
             text = f"{gotime.format_ns(line.time_ns, fixed=True)} ".encode() + text
         if self._is_raw:
             return text
-        return frame(Stream.STDERR if line.stream == "stderr" else Stream.STDOUT, text)
+        return encode_frame(Stream.STDERR if line.stream == "stderr" else Stream.STDOUT, text)
 
     def _format_details(self, line: TaskLogLine) -> bytes:
         """Return the line's details with its node, service and task ids, as `key=value,...`."""

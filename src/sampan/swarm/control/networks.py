@@ -200,7 +200,7 @@ def matches_filters(network: Network, filters: Filters, *, is_used: bool) -> boo
     """Return whether the network passes the filters of GET /networks."""
     if "type" in filters and "custom" not in filters.get("type"):
         return False
-    if "dangling" in filters and filters.boolean("dangling") == (is_used or network.ingress):
+    if "dangling" in filters and filters.get_boolean("dangling") == (is_used or network.ingress):
         return False
     return (
         filters.match_pattern("name", network.name)

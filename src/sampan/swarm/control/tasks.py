@@ -40,7 +40,7 @@ class Tasks:
             state for value in filters.get("desired-state") for state in DESIRED_STATES[value]
         }
         runtimes = set(filters.get("runtime")) or {"container"}
-        only_current = "_up-to-date" in filters and filters.boolean("_up-to-date")
+        only_current = "_up-to-date" in filters and filters.get_boolean("_up-to-date")
         return [
             views.view_task(tables, task)
             for task in sorted(_list_candidates(tables, filters, nodes), key=lambda task: task.id)

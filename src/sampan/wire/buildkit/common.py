@@ -47,7 +47,7 @@ class Timestamp(Message):
     nanos: int = integer(2)
 
 
-def timestamp(time_ns: int) -> Timestamp:
+def make_timestamp(time_ns: int) -> Timestamp:
     seconds, nanos = divmod(time_ns, 1_000_000_000)
     return Timestamp(seconds, nanos)
 

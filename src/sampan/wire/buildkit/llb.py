@@ -147,7 +147,7 @@ class CopyAction(Message):
     required_paths: list[str] = texts(16)
 
 
-class FileMaking(Message):
+class MkFileAction(Message):
     """Creates a file. In all actions, `timestamp` is in nanoseconds; -1 or 0 means unset."""
 
     path: str = text(1)
@@ -157,7 +157,7 @@ class FileMaking(Message):
     timestamp: int = integer(5)
 
 
-class DirectoryMaking(Message):
+class MkDirAction(Message):
     path: str = text(1)
     mode: int = integer(2)
     makeParents: bool = boolean(3)
@@ -165,13 +165,13 @@ class DirectoryMaking(Message):
     timestamp: int = integer(5)
 
 
-class Removal(Message):
+class RmAction(Message):
     path: str = text(1)
     allowNotFound: bool = boolean(2)
     allowWildcard: bool = boolean(3)
 
 
-class LinkMaking(Message):
+class SymlinkAction(Message):
     """Creates a symlink at `newpath` that points to `oldpath`."""
 
     oldpath: str = text(1)
@@ -191,10 +191,10 @@ class FileAction(Message):
     secondaryInput: int = integer(2)
     output: int = integer(3)
     copy: CopyAction | None = message(4, CopyAction)
-    mkfile: FileMaking | None = message(5, FileMaking)
-    mkdir: DirectoryMaking | None = message(6, DirectoryMaking)
-    rm: Removal | None = message(7, Removal)
-    symlink: LinkMaking | None = message(8, LinkMaking)
+    mkfile: MkFileAction | None = message(5, MkFileAction)
+    mkdir: MkDirAction | None = message(6, MkDirAction)
+    rm: RmAction | None = message(7, RmAction)
+    symlink: SymlinkAction | None = message(8, SymlinkAction)
 
 
 class FileOp(Message):

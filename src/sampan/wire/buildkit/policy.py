@@ -50,31 +50,31 @@ class SourceMeta(Message):
     HTTP: HttpMeta | None = message(4, HttpMeta)
 
 
-class GitWish(Message):
+class GitMetaRequest(Message):
     ReturnObject: bool = boolean(1)
 
 
-class ImageWish(Message):
+class ImageMetaRequest(Message):
     NoConfig: bool = boolean(1)
     AttestationChain: bool = boolean(2)
     ResolveAttestations: list[str] = texts(3)
 
 
-class ChecksumWish(Message):
+class ChecksumMetaRequest(Message):
     Algo: int = integer(1)
 
 
-class HttpWish(Message):
-    ChecksumRequest: ChecksumWish | None = message(1, ChecksumWish)
+class HttpMetaRequest(Message):
+    ChecksumRequest: ChecksumMetaRequest | None = message(1, ChecksumMetaRequest)
 
 
-class MetaWish(Message):
+class SourceMetaRequest(Message):
     """ResolveSourceMetaRequest: the source metadata that the policy needs to decide."""
 
     Source: SourceOp | None = message(1, SourceOp)
-    Git: GitWish | None = message(5, GitWish)
-    Image: ImageWish | None = message(6, ImageWish)
-    HTTP: HttpWish | None = message(7, HttpWish)
+    Git: GitMetaRequest | None = message(5, GitMetaRequest)
+    Image: ImageMetaRequest | None = message(6, ImageMetaRequest)
+    HTTP: HttpMetaRequest | None = message(7, HttpMetaRequest)
 
 
 class PolicyRequest(Message):
@@ -96,4 +96,4 @@ class PolicyReply(Message):
     """Either a decision or a request for more metadata."""
 
     decision: PolicyDecision | None = message(1, PolicyDecision)
-    request: MetaWish | None = message(2, MetaWish)
+    request: SourceMetaRequest | None = message(2, SourceMetaRequest)

@@ -20,7 +20,7 @@ from sampan.wire.buildkit.protobuf import (
     text,
 )
 
-UNKNOWN_EXIT = 255  # the process failed to start, or its exit was not observed
+UNKNOWN_EXIT_CODE = 255  # the process failed to start, or its exit was not observed
 
 
 class NewContainerRequest(Message):

@@ -24,7 +24,7 @@ _VARINT = 0
 _FIXED64 = 1
 _DELIMITED = 2
 _FIXED32 = 5
-_DEPTH_LIMIT = 100
+_MAX_DEPTH = 100
 
 
 class BadMessage(InvalidArgument):
@@ -49,10 +49,10 @@ class _Kind(Enum):
     __hash__ = object.__hash__  # faster than Enum's, which is written in Python
 
 
-_NUMBERS = frozenset({_Kind.INTEGER, _Kind.BOOLEAN})
+_VARINT_KINDS = frozenset({_Kind.INTEGER, _Kind.BOOLEAN})
 
 
-class _Shape(Struct, frozen=True):
+class _FieldSpec(Struct, frozen=True):
     number: int
     kind: _Kind
     of: type[Message] | None = None
@@ -61,78 +61,78 @@ class _Shape(Struct, frozen=True):
 
 
 # These return Any because the result is assigned as the default of a field of another type.
-def _declare_scalar(shape: _Shape, default: Any) -> Any:
-    return AnnotatedDefault(default, shape)
+def _declare_scalar(spec: _FieldSpec, default: Any) -> Any:
+    return AnnotatedDefault(default, spec)
 
 
-def _declare_collection(shape: _Shape, make: Callable[[], Any]) -> Any:
-    return AnnotatedDefault(field(default_factory=make), shape)
+def _declare_collection(spec: _FieldSpec, factory: Callable[[], Any]) -> Any:
+    return AnnotatedDefault(field(default_factory=factory), spec)
 
 
 def text(number: int) -> Any:
     """Declare a string field with this protobuf field number."""
-    return _declare_scalar(_Shape(number, _Kind.TEXT), "")
+    return _declare_scalar(_FieldSpec(number, _Kind.TEXT), "")
 
 
 def data(number: int) -> Any:
     """Declare a bytes field with this protobuf field number."""
-    return _declare_scalar(_Shape(number, _Kind.BYTES), b"")
+    return _declare_scalar(_FieldSpec(number, _Kind.BYTES), b"")
 
 
 def integer(number: int) -> Any:
     """Declare an integer field with this protobuf field number."""
-    return _declare_scalar(_Shape(number, _Kind.INTEGER), 0)
+    return _declare_scalar(_FieldSpec(number, _Kind.INTEGER), 0)
 
 
 def boolean(number: int) -> Any:
     """Declare a boolean field with this protobuf field number."""
-    return _declare_scalar(_Shape(number, _Kind.BOOLEAN), default=False)
+    return _declare_scalar(_FieldSpec(number, _Kind.BOOLEAN), default=False)
 
 
-def message(number: int, of: type[Message]) -> Any:
+def message(number: int, message_type: type[Message]) -> Any:
     """Declare a field that holds a `message_type`, with this protobuf field number."""
-    return _declare_scalar(_Shape(number, _Kind.MESSAGE, of), None)
+    return _declare_scalar(_FieldSpec(number, _Kind.MESSAGE, message_type), None)
 
 
 def texts(number: int) -> Any:
     """Declare a repeated string field with this protobuf field number."""
-    return _declare_collection(_Shape(number, _Kind.TEXT, repeated=True), list)
+    return _declare_collection(_FieldSpec(number, _Kind.TEXT, repeated=True), list)
 
 
 def datas(number: int) -> Any:
     """Declare a repeated bytes field with this protobuf field number."""
-    return _declare_collection(_Shape(number, _Kind.BYTES, repeated=True), list)
+    return _declare_collection(_FieldSpec(number, _Kind.BYTES, repeated=True), list)
 
 
-def messages(number: int, of: type[Message]) -> Any:
+def messages(number: int, message_type: type[Message]) -> Any:
     """Declare a repeated field of `message_type`, with this protobuf field number."""
-    return _declare_collection(_Shape(number, _Kind.MESSAGE, of, repeated=True), list)
+    return _declare_collection(_FieldSpec(number, _Kind.MESSAGE, message_type, repeated=True), list)
 
 
 def text_map(number: int) -> Any:
     """Declare a map from strings to strings with this protobuf field number."""
-    return _declare_collection(_Shape(number, _Kind.TEXT, mapped=True), dict)
+    return _declare_collection(_FieldSpec(number, _Kind.TEXT, mapped=True), dict)
 
 
 def data_map(number: int) -> Any:
     """Declare a map from strings to bytes with this protobuf field number."""
-    return _declare_collection(_Shape(number, _Kind.BYTES, mapped=True), dict)
+    return _declare_collection(_FieldSpec(number, _Kind.BYTES, mapped=True), dict)
 
 
-def message_map(number: int, of: type[Message]) -> Any:
+def message_map(number: int, message_type: type[Message]) -> Any:
     """Declare a map from strings to `message_type`, with this protobuf field number."""
-    return _declare_collection(_Shape(number, _Kind.MESSAGE, of, mapped=True), dict)
+    return _declare_collection(_FieldSpec(number, _Kind.MESSAGE, message_type, mapped=True), dict)
 
 
-_TABLES: dict[type[Message], dict[int, tuple[str, _Shape]]] = {}
+_FIELD_TABLES: dict[type[Message], dict[int, tuple[str, _FieldSpec]]] = {}
 
 
-def _get_table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
+def _get_field_table(kind: type[Message]) -> dict[int, tuple[str, _FieldSpec]]:
     """Return the message type's field names and specs by protobuf field number, cached."""
-    table = _TABLES.get(kind)
+    table = _FIELD_TABLES.get(kind)
     if table is None:
-        shapes = kind.field_notes.items()
-        table = _TABLES[kind] = {shape.number: (name, shape) for name, shape in shapes}
+        specs = kind.field_notes.items()
+        table = _FIELD_TABLES[kind] = {spec.number: (name, spec) for name, spec in specs}
     return table
 
 
@@ -141,24 +141,24 @@ def _get_table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
 
 def encode(value: Message) -> bytes:
     out = bytearray()
-    for name, shape in _get_table(type(value)).values():
-        held = getattr(value, name)
-        if shape.repeated:
-            for item in held:
-                _write(out, shape.number, shape.kind, item)
-        elif shape.mapped:
-            for key, item in held.items():
+    for name, spec in _get_field_table(type(value)).values():
+        field_value = getattr(value, name)
+        if spec.repeated:
+            for item in field_value:
+                _write(out, spec.number, spec.kind, item)
+        elif spec.mapped:
+            for key, item in field_value.items():
                 entry = bytearray()
                 _write(entry, 1, _Kind.TEXT, key)
-                _write(entry, 2, shape.kind, item)
-                _write(out, shape.number, _Kind.BYTES, entry)
-        elif held or (shape.kind is _Kind.MESSAGE and held is not None):
-            _write(out, shape.number, shape.kind, held)
+                _write(entry, 2, spec.kind, item)
+                _write(out, spec.number, _Kind.BYTES, entry)
+        elif field_value or (spec.kind is _Kind.MESSAGE and field_value is not None):
+            _write(out, spec.number, spec.kind, field_value)
     return bytes(out)
 
 
 def _write(out: bytearray, number: int, kind: _Kind, value: Any) -> None:
-    if kind in _NUMBERS:
+    if kind in _VARINT_KINDS:
         _write_varint(out, number << 3 | _VARINT)
         _write_varint(out, int(value) & 0xFFFF_FFFF_FFFF_FFFF)
         return
@@ -198,66 +198,66 @@ def unpack_integers(source: bytes) -> list[int]:
 
 
 def _decode(kind: type[M], source: memoryview, depth: int) -> M:
-    if depth > _DEPTH_LIMIT:
+    if depth > _MAX_DEPTH:
         raise BadMessage("nested too deeply")
     result = kind()
-    table = _get_table(kind)
+    table = _get_field_table(kind)
     position = 0
     end = len(source)
     while position < end:
         key, position = _read_varint(source, position)
-        known = table.get(key >> 3)
+        declared = table.get(key >> 3)
         raw, position = _read_value(source, position, key & 7)
-        if known is None:
+        if declared is None:
             continue
-        name, shape = known
-        if shape.mapped:
-            entry = _decode_entry(shape, raw, depth)
+        name, spec = declared
+        if spec.mapped:
+            entry = _decode_entry(spec, raw, depth)
             getattr(result, name).update(entry)
-        elif shape.repeated:
-            getattr(result, name).append(_decode_value(shape, raw, depth))
+        elif spec.repeated:
+            getattr(result, name).append(_decode_value(spec, raw, depth))
         else:
-            setattr(result, name, _decode_value(shape, raw, depth))
+            setattr(result, name, _decode_value(spec, raw, depth))
     return result
 
 
-def _decode_entry(shape: _Shape, raw: int | memoryview, depth: int) -> dict[str, Any]:
+def _decode_entry(spec: _FieldSpec, raw: int | memoryview, depth: int) -> dict[str, Any]:
     """Decode one entry of a protobuf map into a dict with a single key."""
     if isinstance(raw, int):
         raise BadMessage("a number where a map entry should be")
     key = ""
-    value = _make_default(shape)
+    value = _make_default(spec)
     position = 0
     while position < len(raw):
         tag, position = _read_varint(raw, position)
         item, position = _read_value(raw, position, tag & 7)
         if tag >> 3 == 1:
-            key = _decode_value(_KEY, item, depth)
+            key = _decode_value(_MAP_KEY_FIELD, item, depth)
         elif tag >> 3 == 2:
-            value = _decode_value(shape, item, depth)
+            value = _decode_value(spec, item, depth)
     return {key: value}
 
 
-_KEY = _Shape(1, _Kind.TEXT)
+_MAP_KEY_FIELD = _FieldSpec(1, _Kind.TEXT)
 
 
-def _make_default(shape: _Shape) -> Any:
-    if shape.of is not None:
-        return shape.of()
-    return "" if shape.kind is _Kind.TEXT else b""
+def _make_default(spec: _FieldSpec) -> Any:
+    if spec.of is not None:
+        return spec.of()
+    return "" if spec.kind is _Kind.TEXT else b""
 
 
-def _decode_value(shape: _Shape, raw: int | memoryview, depth: int) -> Any:
-    if isinstance(raw, int) != (shape.kind in _NUMBERS):
-        raise BadMessage(f"field {shape.number} has the wrong type")
+def _decode_value(spec: _FieldSpec, raw: int | memoryview, depth: int) -> Any:
+    if isinstance(raw, int) != (spec.kind in _VARINT_KINDS):
+        raise BadMessage(f"field {spec.number} has the wrong type")
     if isinstance(raw, int):
-        if shape.kind is _Kind.BOOLEAN:
+        if spec.kind is _Kind.BOOLEAN:
             return bool(raw)
         return raw - (1 << 64) if raw >> 63 else raw
-    if shape.kind is _Kind.TEXT:
+    if spec.kind is _Kind.TEXT:
         return str(raw, "utf-8", "surrogateescape")
-    if shape.of is not None:
-        return _decode(shape.of, raw, depth + 1)
+    if spec.of is not None:
+        return _decode(spec.of, raw, depth + 1)
     return bytes(raw)
 
 

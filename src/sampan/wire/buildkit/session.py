@@ -32,7 +32,7 @@ EXCLUDE_HEADER, FOLLOW_HEADER = "exclude-patterns", "followpaths"  # FILES_IN: w
 INCLUDE_HEADER = "include-patterns"  # FILES_IN, too
 EXPORTER_HEADER = "buildkit-attachable-exporter-id"  # FILES_OUT: which exporter of the request
 # FILES_OUT: the transfer covers all platforms, so mode=delete may remove other files.
-WHOLE_HEADER = "buildkit-exporter-multi-platform"
+MULTI_PLATFORM_HEADER = "buildkit-exporter-multi-platform"
 
 
 class PacketType(IntEnum):

@@ -85,7 +85,7 @@ class TargetService(Wire, frozen=True, kw_only=True):
     IsExclusive: bool = False  # all old replicas stop before the first new replica starts
     WantsSnapshot: bool = False
 
-    def list_with(self, *actions: TargetAction) -> list[TargetContainer]:
+    def list_containers_with(self, *actions: TargetAction) -> list[TargetContainer]:
         return [container for container in self.Containers if container.Action in actions]
 
     @property
@@ -93,7 +93,7 @@ class TargetService(Wire, frozen=True, kw_only=True):
         return any(container.is_new for container in self.Containers)
 
     @property
-    def is_kept(self) -> bool:
+    def is_unchanged(self) -> bool:
         return all(container.Action is TargetAction.KEEP for container in self.Containers)
 
 

@@ -66,10 +66,10 @@ class ReplacedContainer(Wire, frozen=True, kw_only=True):
 class DataResult(StrEnum):
     """The state of a volume's or bind mount's data after a failed update."""
 
-    SET_BACK = "set-back"
+    REVERTED = "set-back"
     CHANGED = "changed"  # the data differs from its snapshot
     UNKNOWN = "unknown"  # there is no snapshot, and the data may have changed
-    OF_DEPENDENCY = "dependency"  # another service's data, which the new version could reach
+    DEPENDENCY = "dependency"  # another service's data, which the new version could reach
 
 
 class DataOutcome(Wire, frozen=True, kw_only=True):
@@ -102,7 +102,7 @@ class FailedUpdate(Wire, frozen=True, kw_only=True):
     IsInterrupted: bool = False  # the daemon stopped, so the new version has not been evaluated
 
 
-class PlaceForecast(Wire, frozen=True, kw_only=True):
+class MountPreview(Wire, frozen=True, kw_only=True):
     """A volume or bind mount that a failed update would restore, automatically or on request.
 
     `Obstacle` explains why it would have no snapshot. `IsNews` means that no `up` has reported this
@@ -115,11 +115,11 @@ class PlaceForecast(Wire, frozen=True, kw_only=True):
     IsNews: bool = False
 
 
-class UpdateForecast(Wire, frozen=True, kw_only=True):
+class UpdatePreview(Wire, frozen=True, kw_only=True):
     """A preview of an update. `Pause` is why it would be stop-first; "" for a rolling update."""
 
     Pause: str
-    Places: list[PlaceForecast]
+    Places: list[MountPreview]
 
 
 class ChangeState(StrEnum):

@@ -4,16 +4,18 @@ from collections.abc import Iterable
 
 from sampan.lib.text.latepattern import compile_lazily
 
-_PLAIN = compile_lazily(r"[A-Za-z0-9_@+:,./-][A-Za-z0-9_@+:,./=-]*")
+_SAFE_ARG = compile_lazily(r"[A-Za-z0-9_@+:,./-][A-Za-z0-9_@+:,./=-]*")
 _ESCAPED = compile_lazily(r"([\\'])")  # fish reads these two inside single quotes too
 
 
-def join_command(words: Iterable[str]) -> str:
+def join_command(args: Iterable[str]) -> str:
     """Quote and join the arguments; nonprintable characters become question marks."""
-    return " ".join(word if _PLAIN.fullmatch(word) else _quote(word) for word in words)
+    return " ".join(arg if _SAFE_ARG.fullmatch(arg) else _quote(arg) for arg in args)
 
 
-def _quote(word: str) -> str:
-    parts = _ESCAPED.split("".join(sign if sign.isprintable() else "?" for sign in word))
-    quoted = (f"\\{part}" if at % 2 else part and f"'{part}'" for at, part in enumerate(parts))
+def _quote(arg: str) -> str:
+    parts = _ESCAPED.split("".join(char if char.isprintable() else "?" for char in arg))
+    quoted = (
+        f"\\{part}" if index % 2 else part and f"'{part}'" for index, part in enumerate(parts)
+    )
     return "".join(quoted) or "''"

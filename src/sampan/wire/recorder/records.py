@@ -101,7 +101,7 @@ class EngineStatus(Wire, frozen=True, kw_only=True):
     Machine: MachineView | None = None
 
 
-class RequestSum(Wire, frozen=True):
+class RequestTotals(Wire, frozen=True):
     """A domain's request totals for the period described by `Span`; `Errors` counts 5xx."""
 
     Domain: str
@@ -111,7 +111,7 @@ class RequestSum(Wire, frozen=True):
     MeanMs: float
 
 
-class SubjectStory(Wire, frozen=True, kw_only=True):
+class SubjectTimeline(Wire, frozen=True, kw_only=True):
     """A subject's history: the main event, its context, and all events, newest last."""
 
     Subject: str
@@ -120,7 +120,7 @@ class SubjectStory(Wire, frozen=True, kw_only=True):
     Over: RecordedFact | None = None  # the resolution of the headline's problem
     Related: list[RecordedFact] = []  # other subjects' open problems that concern it
     IsGuess: bool = False  # the requested name matched only approximately
-    Requests: list[RequestSum] = []
+    Requests: list[RequestTotals] = []
     Context: str = ""
     Now: str = ""
     Facts: list[RecordedFact] = []

@@ -4,7 +4,7 @@ import pytest
 
 from sampan.builder.llb.lower import BadDefinition, LlbLowering
 from sampan.wire.buildkit.common import Definition
-from sampan.wire.buildkit.llb import FileAction, FileOp, LlbOp, MergeInput, MergeOp, Removal
+from sampan.wire.buildkit.llb import FileAction, FileOp, LlbOp, MergeInput, MergeOp, RmAction
 from sampan.wire.buildkit.protobuf import encode
 
 
@@ -12,7 +12,7 @@ from sampan.wire.buildkit.protobuf import encode
     "op",
     [
         LlbOp(merge=MergeOp([MergeInput(3)])),
-        LlbOp(file=FileOp([FileAction(input=0, rm=Removal("/x"))])),
+        LlbOp(file=FileOp([FileAction(input=0, rm=RmAction("/x"))])),
     ],
 )
 def test_an_input_that_is_not_there_is_told(op):

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from sampan.wire.stdcopy import frame
+from sampan.wire.stdcopy import encode_frame
 
 ID = "a" * 64
 MADE = {"Id": ID, "Warnings": ["careful"]}
@@ -27,8 +27,8 @@ def runnable(engine):
     def attached(connection):
         while f"POST /containers/{ID}/start" not in engine.paths():
             time.sleep(0.005)
-        connection.sendall(frame(1, b"out\n") + frame(2, b"err\n")[:5])
-        connection.sendall(frame(2, b"err\n")[5:])
+        connection.sendall(encode_frame(1, b"out\n") + encode_frame(2, b"err\n")[:5])
+        connection.sendall(encode_frame(2, b"err\n")[5:])
 
     return startable(engine, 42, hijack=attached)
 
@@ -63,7 +63,7 @@ def test_run_tells_the_size_of_the_terminal_before_the_start(sampan, runnable, m
 def test_run_sends_standard_input_and_half_closes(sampan, engine):
     def attached(connection):
         with connection.makefile("rb") as file:
-            connection.sendall(frame(1, file.read().upper()))
+            connection.sendall(encode_frame(1, file.read().upper()))
 
     startable(engine, hijack=attached)
     outcome = sampan("run", "--sig-proxy=false", "-i", "busybox", stdin=b"some\ninput\n")
@@ -123,7 +123,7 @@ def test_cidfile_of_a_failed_create_is_removed(sampan, engine, tmp_path):
 
 
 def test_exec_order_and_exit_status(sampan, engine):
-    engine.on("POST", "/exec/e1/start", hijack=lambda c: c.sendall(frame(1, b"hi\n")))
+    engine.on("POST", "/exec/e1/start", hijack=lambda c: c.sendall(encode_frame(1, b"hi\n")))
     engine.on("GET", "/exec/e1/json", {"ExitCode": 17})
     outcome = sampan("exec", "-e", "A=1", "-w", "/w", "c1", "ls", "-l")
     assert (outcome.status, outcome.out) == (17, "hi\n")
@@ -140,7 +140,7 @@ def test_exec_detached(sampan, engine):
 
 
 def test_logs_are_split_into_the_two_streams(sampan, engine):
-    engine.on("GET", f"/containers/{ID}/logs", frame(1, b"o\n") + frame(2, b"e\n"))
+    engine.on("GET", f"/containers/{ID}/logs", encode_frame(1, b"o\n") + encode_frame(2, b"e\n"))
     assert sampan("logs --tail 5 -t --since 0 c1") == (0, "o\n", "e\n")
     streams = {"stderr": "1", "stdout": "1"}
     assert engine.requests[1].query == {**streams, "tail": "5", "timestamps": "1", "since": "0"}
@@ -153,7 +153,7 @@ def test_logs_since_no_time_at_all_are_refused_before_any_is_read(sampan):
 
 
 def test_an_error_inside_a_stream_ends_with_1(sampan, engine):
-    engine.on("GET", f"/containers/{ID}/logs", frame(3, b"disk failed"))
+    engine.on("GET", f"/containers/{ID}/logs", encode_frame(3, b"disk failed"))
     assert sampan.refusal("logs", "c1") == ("error from daemon in stream: disk failed\n")
 
 

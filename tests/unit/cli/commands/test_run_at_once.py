@@ -4,14 +4,14 @@ import json
 
 import pytest
 
-from sampan.wire.stdcopy import frame
+from sampan.wire.stdcopy import encode_frame
 from unit.cli.commands.test_containers import ID, MADE, MISSING, startable
 
 SERVER = {"Server": "Docker/29 (linux) +sampan/1"}
 
 
 def news(**members):
-    return frame(4, json.dumps(members).encode())
+    return encode_frame(4, json.dumps(members).encode())
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def answering(engine):
 
 
 def test_one_request_has_everything(sampan, engine, answering):
-    output = frame(1, b"out\n") + frame(2, b"err\n") + news(StatusCode=42)
+    output = encode_frame(1, b"out\n") + encode_frame(2, b"err\n") + news(StatusCode=42)
     answering(news(**MADE), news(Started=True) + output[:11], output[11:-5], output[-5:])
     outcome = sampan("run", "--sig-proxy=false", "--rm", "--name", "web", "busybox", "x")
     assert engine.paths() == ["POST /sampan/run"]
@@ -36,7 +36,7 @@ def test_input_is_sent_and_half_closed(sampan, engine):
     def echo(connection):
         connection.sendall(news(**MADE) + news(Started=True))
         with connection.makefile("rb") as file:
-            connection.sendall(frame(1, file.read().upper()) + news(StatusCode=0))
+            connection.sendall(encode_frame(1, file.read().upper()) + news(StatusCode=0))
 
     engine.on("POST", "/sampan/run", hijack=echo)
     outcome = sampan("run", "--sig-proxy=false", "-i", "busybox", stdin=b"some\ninput\n")
@@ -55,7 +55,7 @@ def test_a_failed_start_has_the_shells_status(sampan, answering, message, status
 
 
 def test_an_engine_that_breaks_off_is_an_error(sampan, answering):
-    answering(news(**MADE) + news(Started=True) + frame(1, b"half"))
+    answering(news(**MADE) + news(Started=True) + encode_frame(1, b"half"))
     outcome = sampan("run", "--sig-proxy=false", "busybox", "x")
     assert (outcome.status, outcome.out) == (125, "half")
     assert "the daemon closed the connection" in outcome.err

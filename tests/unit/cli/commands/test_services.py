@@ -3,7 +3,7 @@
 from copy import deepcopy
 
 from sampan.cli.commands.services.listing import format_ports, format_replicas
-from sampan.wire.stdcopy import frame
+from sampan.wire.stdcopy import encode_frame
 from unit.cli.commands.service import DIGEST, NODE, SERVICE, TASK
 
 
@@ -228,7 +228,7 @@ def test_service_logs_names_the_tasks(sampan, engine):
     )
     engine.on("GET", "/services/web", SERVICE)
     engine.on("GET", f"/services/{SERVICE['ID']}", SERVICE)
-    engine.on("GET", "/services/web/logs", frame(1, f"{details} hello\n".encode()))
+    engine.on("GET", "/services/web/logs", encode_frame(1, f"{details} hello\n".encode()))
     engine.on("GET", "/nodes/n1", NODE)
     engine.on("GET", f"/tasks/{TASK['ID']}", TASK)
     assert sampan("service", "logs", "web").out == "web.1.tsk1aaaaaaaa@host1    | hello\n"

@@ -3,11 +3,11 @@
 import io
 
 from sampan.compose.apply.logs import LogPrinter, read_lines
-from sampan.wire.stdcopy import frame
+from sampan.wire.stdcopy import encode_frame
 
 
 def test_lines_of_both_streams_are_put_together_apart():
-    data = frame(1, b"one\ntw") + frame(2, b"err") + frame(1, b"o\n")
+    data = encode_frame(1, b"one\ntw") + encode_frame(2, b"err") + encode_frame(1, b"o\n")
     chunks = [data[:5], data[5:]]
     assert list(read_lines(chunks, framed=True)) == ["one", "two", "err"]
 

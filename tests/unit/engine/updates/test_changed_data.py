@@ -13,7 +13,7 @@ def make(result, snapshot=""):
 
 
 async def test_the_snapshots_of_an_open_problem_do_not_expire(shared):
-    changed = [make(DataResult.CHANGED, "first"), make(DataResult.SET_BACK, "replaced")]
+    changed = [make(DataResult.CHANGED, "first"), make(DataResult.REVERTED, "replaced")]
     failure = FailedUpdate(Service="web", Reason="", Data=changed, IsProblem=True)
     histories = SimpleNamespace(
         list_keys=list, list_unresolved_failures=lambda: {"site": [failure]}, data=AsyncMock()

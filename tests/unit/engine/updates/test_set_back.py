@@ -59,7 +59,7 @@ def has_snapshot(file):
 
 
 async def test_a_volume_without_other_writers_goes_back(fail, file):
-    assert (await fail()).Result is DataResult.SET_BACK
+    assert (await fail()).Result is DataResult.REVERTED
     assert (file.read_text(), has_snapshot(file)) == ("old", False)
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from sampan.errors import NotFound
 from sampan.server.routers.container_io import ContainerIoRouter
-from sampan.wire.stdcopy import Stream, frame
+from sampan.wire.stdcopy import Stream, encode_frame
 
 
 class Cat:
@@ -31,7 +31,7 @@ class Cat:
         return await self.output.get()
 
     async def write(self, data):
-        await self.output.put(data if self.tty else frame(Stream.STDERR, data))
+        await self.output.put(data if self.tty else encode_frame(Stream.STDERR, data))
 
     async def close_stdin(self):
         self.stdin_ended.set()
@@ -64,9 +64,9 @@ async def test_messages_are_stdin_and_output_comes_back_in_binary_messages(attac
 
 async def test_output_is_never_framed(attached):
     socket = await attached(cat := Cat(tty=False))
-    whole = frame(Stream.STDOUT, b"out")
+    whole = encode_frame(Stream.STDOUT, b"out")
     await cat.output.put(whole[:5])
-    await cat.output.put(whole[5:] + frame(Stream.STDERR, b"err"))
+    await cat.output.put(whole[5:] + encode_frame(Stream.STDERR, b"err"))
     assert await socket.receive_bytes() == b"outerr"
 
 

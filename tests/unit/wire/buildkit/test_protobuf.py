@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.wire.buildkit import control
-from sampan.wire.buildkit.common import Definition, Timestamp, timestamp
+from sampan.wire.buildkit.common import Definition, Timestamp, make_timestamp
 from sampan.wire.buildkit.control import CacheOptions, Exporter, SolveRequest, StatusResponse
 from sampan.wire.buildkit.protobuf import BadMessage, Message, boolean, decode, encode, integer
 from sampan.wire.buildkit.session import Packet, PacketType, Stat
@@ -47,7 +47,9 @@ def test_a_request_survives():
 
 
 def test_progress_survives():
-    step = control.VertexRecord("sha256:a", ["b"], "n", cached=True, started=timestamp(15 * 10**8))
+    step = control.VertexRecord(
+        "sha256:a", ["b"], "n", cached=True, started=make_timestamp(15 * 10**8)
+    )
     update = StatusResponse(vertexes=[step], logs=[control.VertexLog("a", None, 2, b"\xff\n")])
     decoded = decode(StatusResponse, encode(update))
     assert decoded == update

@@ -4,7 +4,7 @@ import pytest
 
 from sampan.cli.commands.system.events import parse_time_flag
 from sampan.errors import InvalidArgument
-from sampan.wire.recorder.moments import parse_past_moment_s
+from sampan.wire.recorder.moments import parse_past_time_s
 
 NOW_S = time.mktime((2027, 1, 1, 10, 0, 0, 0, 0, -1))
 
@@ -26,7 +26,7 @@ NOW_S = time.mktime((2027, 1, 1, 10, 0, 0, 0, 0, -1))
     ],
 )
 def test_what_labels_take_and_why_prints_is_a_moment(text, moment):
-    assert time.strftime("%F %T", time.localtime(parse_past_moment_s(text, NOW_S))) == moment
+    assert time.strftime("%F %T", time.localtime(parse_past_time_s(text, NOW_S))) == moment
 
 
 def test_the_flags_take_such_a_moment_and_say_what_fits():
@@ -39,4 +39,4 @@ def test_the_flags_take_such_a_moment_and_say_what_fits():
 @pytest.mark.parametrize("text", ["", "soon", "31 Nov", "3 Foo", "25:00", "1M", "on "])
 def test_other_words_are_refused(text):
     with pytest.raises(ValueError):
-        parse_past_moment_s(text, NOW_S)
+        parse_past_time_s(text, NOW_S)

@@ -2,7 +2,7 @@ import time
 
 import pytest
 
-from sampan.wire.recorder.wording import format_bytes, format_moment, format_span
+from sampan.wire.recorder.wording import format_bytes, format_local_time, format_rough_duration
 
 
 def test_moments_name_their_day_unless_it_is_today():
@@ -10,17 +10,17 @@ def test_moments_name_their_day_unless_it_is_today():
         year, month, day = time.localtime()[:3]
         return time.mktime((year, month, day - days_ago, 4, 12, 0, 0, 0, -1))
 
-    assert format_moment(find(0)) == "at 04:12"
-    assert format_moment(find(1)) == "yesterday at 04:12"
-    assert format_moment(find(1), "since") == "since yesterday 04:12"
-    assert format_moment(find(2)).startswith("on ")
+    assert format_local_time(find(0)) == "at 04:12"
+    assert format_local_time(find(1)) == "yesterday at 04:12"
+    assert format_local_time(find(1), "since") == "since yesterday 04:12"
+    assert format_local_time(find(2)).startswith("on ")
 
 
 @pytest.mark.parametrize(
     ("span_s", "text"), [(-5, "1 s"), (40, "40 s"), (300, "5 min"), (7300, "2 h"), (9e5, "10 days")]
 )
 def test_spans(span_s, text):
-    assert format_span(span_s) == text
+    assert format_rough_duration(span_s) == text
 
 
 @pytest.mark.parametrize(

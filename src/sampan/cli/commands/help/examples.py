@@ -5,7 +5,7 @@ command line.
 """
 
 from sampan.cli.commands.help.hub_examples import HUB_EXAMPLES
-from sampan.wire.recorder.wording import MAIL_FORM
+from sampan.wire.recorder.wording import EMAIL_URL_EXAMPLE
 
 _GENERAL_EXAMPLES = """
 [status]
@@ -329,7 +329,7 @@ sampan node update --label-add org.sampan.send-volumes=true node1
 def read_examples() -> dict[str, list[str]]:
     """Map each command name to its example lines."""
     text = (
-        _GENERAL_EXAMPLES.replace("MAIL_FORM", MAIL_FORM)
+        _GENERAL_EXAMPLES.replace("MAIL_FORM", EMAIL_URL_EXAMPLE)
         + _DATA_EXAMPLES
         + _HOST_AND_SWARM_EXAMPLES
         + HUB_EXAMPLES

@@ -7,14 +7,14 @@ from sampan.cli.commands.recorder.status import call_recorder
 from sampan.cli.context import Context
 from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.lib.text.flags import Flag, Flags
-from sampan.wire.recorder.wording import MAIL_FORM
+from sampan.wire.recorder.wording import EMAIL_URL_EXAMPLE
 
 _URL_FORMATS_HELP = f"""An unrecognized URL receives Sampan's JSON format. For self-hosted services, use:
   Mattermost   https://HOST/hooks/TOKEN
   Gotify       gotifys://HOST/TOKEN
   ntfy         ntfys://HOST/TOPIC
   Uptime Kuma  --heartbeat https://HOST/api/push/TOKEN
-  email        {MAIL_FORM}
+  email        {EMAIL_URL_EXAMPLE}
 """
 _COLUMNS: Columns = {
     "ID": ("ID", lambda receiver: receiver["Id"]),

@@ -12,11 +12,11 @@ from sampan.lib.go.gotime import format_ns, parse_ns, parse_since_until_ns
 from sampan.lib.text.flags import Flags
 from sampan.wire.recorder.wording import (
     format_bytes,
+    format_local_time,
     format_milliseconds,
-    format_moment,
     format_percent,
-    format_span,
-    tell_requests,
+    format_request_totals,
+    format_rough_duration,
 )
 
 _BARS = "▁▂▃▄▅▆▇█"
@@ -40,7 +40,7 @@ def _render_series(report: dict[str, Any], series: dict[str, Any]) -> str:
         }
         width = (report["Until"] - report["Since"]) // report["Step"] + 1
         marks = "".join("↑" if position in positions else " " for position in range(width))
-        text += f"  {'Deploys':8}{marks}  the last {format_moment(deploys[-1])}\n"
+        text += f"  {'Deploys':8}{marks}  the last {format_local_time(deploys[-1])}\n"
     return text + "".join(
         _render_request_charts(report, domain) for domain in series.get("Requests", ())
     )
@@ -63,7 +63,7 @@ def _render_request_charts(report: dict[str, Any], domain: dict[str, Any]) -> st
         ("5xx", error_percents, 10, format_percent(max(error_percents.values()))),
         ("Time", latencies_ms, 100, format_milliseconds(max(latencies_ms.values()))),
     ]
-    text = f"  {domain['Domain']}: {tell_requests(total, errors, mean_ms)}\n"
+    text = f"  {domain['Domain']}: {format_request_totals(total, errors, mean_ms)}\n"
     for name, values, min_scale, peak in rows:
         text += f"  {name:8}{_render_sparkline(report, values, max(min_scale, *values.values()))}  peak {peak}\n"
     return text
@@ -116,13 +116,13 @@ def print_charts(context: Context, flags: Flags, names: list[str]) -> int:
         )
     else:
         since, until = (
-            format_moment(report[key]).removeprefix("on ") for key in ("Since", "Until")
+            format_local_time(report[key]).removeprefix("on ") for key in ("Since", "Until")
         )
         width = (report["Until"] - report["Since"]) // report["Step"] + 1
         since = since.replace("at ", "")
         until = until.replace("at ", "")
         axis = f"{since} {f' {until}':·>{max(0, width - len(since) - 1)}}"
-        header = f"{'':10}{axis}  each bar is the peak over {format_span(report['Step'])}"
+        header = f"{'':10}{axis}  each bar is the peak over {format_rough_duration(report['Step'])}"
         context.out(
             "\n".join([header, *(_render_series(report, series) for series in report["Series"])])
         )

@@ -15,7 +15,12 @@ from sampan.cli.terminal import get_size
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder import wording
-from sampan.wire.recorder.wording import format_bytes, format_moment, format_span, tell
+from sampan.wire.recorder.wording import (
+    format_bytes,
+    format_fact_sentence,
+    format_local_time,
+    format_rough_duration,
+)
 
 _RED = "31"
 _GREEN = "32"
@@ -62,7 +67,7 @@ def print_if_formatted(context: Context, flags: Flags, document: dict[str, Any])
 
 def _format_event(fact: dict[str, Any], context: str = "") -> str:
     """Format a recorded event as a sentence with its subject in bold."""
-    sentence = tell(fact["What"], fact["Time"], fact["Detail"], context)
+    sentence = format_fact_sentence(fact["What"], fact["Time"], fact["Detail"], context)
     return f"{colorize(fact['Subject'], _BOLD)} {sentence}"
 
 
@@ -74,9 +79,11 @@ def _format_list_item(mark: str, text: str, command: str) -> str:
 
 
 def _format_problems(problems: list[dict[str, Any]]) -> str:
-    text = f"{colorize(wording.count_problems(len(problems)), _RED if problems else _GREEN)}\n"
+    text = (
+        f"{colorize(wording.format_problem_count(len(problems)), _RED if problems else _GREEN)}\n"
+    )
     for problem in problems:
-        age = wording.tell_age(problem["Since"], problem["Time"])
+        age = wording.format_open_since(problem["Since"], problem["Time"])
         text += _format_list_item(
             colorize("✗", _RED), _format_event(problem) + age, problem["Command"]
         )
@@ -87,7 +94,7 @@ def _format_recent_events(recent: list[dict[str, Any]]) -> str:
     text = f"  … {len(recent) - _MAX_RECENT_EVENTS} earlier\n" * (len(recent) > _MAX_RECENT_EVENTS)
     for event in recent[-_MAX_RECENT_EVENTS:]:
         problem = event["Problem"]
-        resolution = wording.tell_end(event["What"], event["Time"])
+        resolution = wording.format_resolution_suffix(event["What"], event["Time"])
         mark, sentence = (
             ("✓", _format_event(problem) + resolution) if problem else ("↑", _format_event(event))
         )
@@ -102,7 +109,7 @@ def _format_host_metrics(status: dict[str, Any]) -> str:
     if not machine:  # an older engine
         return f"Disk         {free}\n"
     cores = f"{machine['Cores']} core{'s' if machine['Cores'] > 1 else ''}"
-    uptime = format_span(time.time() - machine["Booted"])
+    uptime = format_rough_duration(time.time() - machine["Booted"])
     available = format_bytes(machine["MemoryAvailable"])
     lines = [
         f"Machine      load {machine['Load']:.2f} on {cores}, up for {uptime}",
@@ -124,7 +131,7 @@ def run_status(context: Context, flags: Flags, _arguments: list[str]) -> int:
             for x in status["Advice"]
         ]
         last_s = status["LastBackup"]
-        backup = f"{format_span(time.time() - last_s)} ago, {format_moment(last_s)}"
+        backup = f"{format_rough_duration(time.time() - last_s)} ago, {format_local_time(last_s)}"
         no_backup = "none" if status.get("IsBackupKnown", True) else "not known yet"
         summary = (
             f"Containers   {status['Running']} running, {status['Stopped']} stopped\n"
@@ -141,7 +148,7 @@ def _format_timeline(subject: str, facts: list[dict[str, Any]]) -> list[str]:
     """Return the lines of the timeline, without the middle of a crash loop."""
     has_replicas = len({fact["Container"] for fact in facts} - {""}) > 1 and " " not in subject
     lines = []
-    for is_loop, group in groupby(facts, lambda fact: fact["Kind"] in wording.LOOP_KINDS):
+    for is_loop, group in groupby(facts, lambda fact: fact["Kind"] in wording.CRASH_LOOP_KINDS):
         rows = []
         for fact in group:
             timestamp = time.strftime("%e %b %H:%M:%S", time.localtime(fact["Time"]))
@@ -157,7 +164,7 @@ def _format_timeline(subject: str, facts: list[dict[str, Any]]) -> list[str]:
 
 
 def _format_requests(totals: dict[str, Any]) -> str:
-    summary = wording.tell_requests(totals["Count"], totals["Errors"], totals["MeanMs"])
+    summary = wording.format_request_totals(totals["Count"], totals["Errors"], totals["MeanMs"])
     return f"  {totals['Domain']} {totals['Span']}: {summary}\n"
 
 
@@ -193,7 +200,7 @@ def run_why(context: Context, flags: Flags, args: list[str]) -> None:
     no_events = f"Nothing is recorded about {subject}{' in that time' if times else ''}"
     summary = f"{_format_event(headline, history['Context']) if headline else no_events}.\n"
     if resolution := history.get("Over"):
-        summary = f"{colorize(wording.tell_over(resolution['What'], resolution['Time']), _GREEN)} {summary}"
+        summary = f"{colorize(wording.format_resolved_prefix(resolution['What'], resolution['Time']), _GREEN)} {summary}"
     related = "".join(
         f"{colorize('✗', _RED)} {_format_event(fact)}.\n" for fact in history.get("Related", ())
     )

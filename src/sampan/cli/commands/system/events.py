@@ -59,13 +59,13 @@ def _parse_human_time(text: str) -> str:
     """Convert a duration in label syntax, or a time as `why` prints it, to Unix seconds."""
     import time
 
-    from sampan.wire.recorder.moments import MOMENT_FORMS, parse_past_moment_s
+    from sampan.wire.recorder.moments import TIME_FORMATS_HINT, parse_past_time_s
 
     try:
-        return str(int(parse_past_moment_s(text, time.time())))
+        return str(int(parse_past_time_s(text, time.time())))
     except ValueError:
         message = f'failed to parse value as time or duration: "{text}"'
-        raise InvalidArgument(message, hint=MOMENT_FORMS) from None
+        raise InvalidArgument(message, hint=TIME_FORMATS_HINT) from None
 
 
 def read_time_query(flags: Flags) -> list[tuple[str, str]]:

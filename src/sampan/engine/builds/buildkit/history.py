@@ -25,7 +25,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.web.url_secrets import redact_credentials
 from sampan.oci.digest import sha256_of
-from sampan.wire.buildkit.common import Status, timestamp
+from sampan.wire.buildkit.common import Status, make_timestamp
 from sampan.wire.buildkit.control import StatusResponse
 from sampan.wire.buildkit.history import (
     ERROR_TYPE,
@@ -86,7 +86,7 @@ class BuildHistory:
 
         Sets the start time in `record` and redacts its credentials.
         """
-        record.CreatedAt = timestamp(gotime.now_ns())
+        record.CreatedAt = make_timestamp(gotime.now_ns())
         _hide_secrets(record)
         self._running[record.Ref] = record
         self._notify(HistoryEventType.STARTED, record)
@@ -98,7 +98,7 @@ class BuildHistory:
         logged.
         """
         record = finished.record
-        record.CompletedAt = timestamp(gotime.now_ns())
+        record.CompletedAt = make_timestamp(gotime.now_ns())
         _hide_secrets(record)
         async with self._lock:
             try:

@@ -18,7 +18,7 @@ from sampan.engine.builds.buildkit.frontends.lint import make_rule_url
 from sampan.engine.builds.buildkit.status_log import StatusLog
 from sampan.errors import SampanError
 from sampan.lib.go import gotime
-from sampan.wire.buildkit.common import Position, Range, SourceInfo, Timestamp, timestamp
+from sampan.wire.buildkit.common import Position, Range, SourceInfo, Timestamp, make_timestamp
 from sampan.wire.buildkit.control import (
     StatusResponse,
     VertexLog,
@@ -34,7 +34,7 @@ _EXPLANATION_STREAM = 3
 
 
 def _read_clock() -> Timestamp:
-    return timestamp(gotime.now_ns())
+    return make_timestamp(gotime.now_ns())
 
 
 class VertexProgress:
@@ -98,7 +98,7 @@ class VertexProgress:
         ):
             return
         self._last_status_ns = now_ns
-        now = timestamp(now_ns)
+        now = make_timestamp(now_ns)
         if started is None:
             started = self._status_started[label] = now
         line = VertexStatus(

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from sampan.errors import InvalidArgument
 from sampan.runtime.streams import TaskStream
-from sampan.wire.stdcopy import Demultiplexer, Stream, frame
+from sampan.wire.stdcopy import Demultiplexer, Stream, encode_frame
 
 DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"
 
@@ -45,7 +45,7 @@ class ReadyStreamSource:
 
 def add_frame(data: bytes) -> bytes:
     """Wrap a terminal's output for a client that expects frames."""
-    return frame(Stream.STDOUT, data)
+    return encode_frame(Stream.STDOUT, data)
 
 
 def make_unframer() -> Callable[[bytes], bytes]:

@@ -115,9 +115,9 @@ def _parse_results(body: bytes, domain: str) -> list[SearchResult]:
 
 
 def _matches_filters(result: SearchResult, filters: Filters, min_stars: int) -> bool:
-    if "is-official" in filters and result.is_official != filters.boolean("is-official"):
+    if "is-official" in filters and result.is_official != filters.get_boolean("is-official"):
         return False
-    if "is-automated" in filters and result.is_automated != filters.boolean("is-automated"):
+    if "is-automated" in filters and result.is_automated != filters.get_boolean("is-automated"):
         return False
     return result.star_count >= min_stars
 

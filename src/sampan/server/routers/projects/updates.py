@@ -37,7 +37,7 @@ from sampan.wire.projects.replacement import (
     ChangeRequest,
     DataRollbackRequest,
     ReplaceRequest,
-    UpdateForecast,
+    UpdatePreview,
 )
 
 PAUSE_TIMEOUT_S = 300.0
@@ -101,7 +101,7 @@ class UpdateRouter(Collaborator, kw_only=True):
         sources = await self.rollback.data.plan(container, setting, own_ids=[container.id])
         return {source.name: reason for source, reason in sources.items() if reason}
 
-    async def preview(self, call: EngineCall, body: CreateRequest) -> UpdateForecast:
+    async def preview(self, call: EngineCall, body: CreateRequest) -> UpdatePreview:
         old = self.replacer.registry.get(call.subject)
         return await preview_update(self.replacer, old, adapt_request(body, call.response_version))
 

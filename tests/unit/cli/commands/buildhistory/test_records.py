@@ -6,14 +6,17 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.buildhistory.records import format_duration, parse_filter
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.units import NANOS
-from sampan.wire.buildkit.common import Code, Status, timestamp
+from sampan.wire.buildkit.common import Code, Status, make_timestamp
 from sampan.wire.buildkit.history import HistoryRecord
 
 
 def record(**more):
     began = now_ns() - 60 * NANOS
     return HistoryRecord(
-        Ref="abcdef", CreatedAt=timestamp(began), CompletedAt=timestamp(began + 5 * NANOS), **more
+        Ref="abcdef",
+        CreatedAt=make_timestamp(began),
+        CompletedAt=make_timestamp(began + 5 * NANOS),
+        **more,
     )
 
 

@@ -15,7 +15,7 @@ from sampan.errors import Conflict, Internal, NotFound
 from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecStart
-from sampan.wire.stdcopy import Stream, frame
+from sampan.wire.stdcopy import Stream, encode_frame
 from simulation import virtual
 from unit.engine.containers.samples import container
 
@@ -131,7 +131,7 @@ class Said:
     """A stream with a large frame in two parts, and then nothing for a long time."""
 
     def __init__(self):
-        data = frame(Stream.STDOUT, b"a") + frame(Stream.STDERR, b"x" * 20_000)
+        data = encode_frame(Stream.STDOUT, b"a") + encode_frame(Stream.STDERR, b"x" * 20_000)
         self.parts = [data[:9000], data[9000:]]
 
     async def read(self):

@@ -3,7 +3,7 @@
 from sampan.engine.containers.io.logs import LogSelection, _Renderer
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.runtime.monitor.lines import split_long
-from sampan.wire.stdcopy import Stream, frame
+from sampan.wire.stdcopy import Stream, encode_frame
 
 TIME = "2026-01-02T03:04:05.5Z"
 LONG = b"\xc3\xa9" * 20_000 + b"\n"
@@ -17,7 +17,9 @@ def test_each_record_is_a_frame_with_its_time_and_details():
     render = _Renderer(LogSelection(timestamps=True, details=True), tty=False)
     rendered = render.render_batch([*records(b"one\n"), *records(b"two", stream="stderr")])
     head = b"2026-01-02T03:04:05.500000000Z a=b "
-    assert rendered == frame(Stream.STDOUT, head + b"one\n") + frame(Stream.STDERR, head + b"two")
+    assert rendered == encode_frame(Stream.STDOUT, head + b"one\n") + encode_frame(
+        Stream.STDERR, head + b"two"
+    )
 
 
 def test_a_line_of_several_records_has_its_time_once():

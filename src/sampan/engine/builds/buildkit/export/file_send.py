@@ -20,7 +20,7 @@ from sampan.rpc.calls import GrpcCaller
 from sampan.rpc.filesync import SENDABLE_KINDS, FileSender
 from sampan.wire.buildkit.common import BytesMessage
 from sampan.wire.buildkit.protobuf import encode
-from sampan.wire.buildkit.session import EXPORTER_HEADER, FILES_OUT, WHOLE_HEADER
+from sampan.wire.buildkit.session import EXPORTER_HEADER, FILES_OUT, MULTI_PLATFORM_HEADER
 
 CHUNK_BYTES = 1 << 20  # clients refuse messages of more than 4 MiB
 
@@ -69,7 +69,7 @@ async def send_files(
     entries = await workers.run(_list_entries, tree, max_mtime_ns)
     headers = [
         (EXPORTER_HEADER, str(exporter_index)),
-        *([(WHOLE_HEADER, "1")] if delete_others else []),
+        *([(MULTI_PLATFORM_HEADER, "1")] if delete_others else []),
     ]
     async with caller.call(FILES_OUT, headers) as exchange:
         await FileSender(exchange, entries, open_content, read_chunk).run()

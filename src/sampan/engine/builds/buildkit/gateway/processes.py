@@ -22,7 +22,7 @@ from sampan.rpc.streams import GrpcStream
 from sampan.runtime.signals import parse_signal
 from sampan.wire.buildkit.common import Code, Empty, Status
 from sampan.wire.buildkit.processes import (
-    UNKNOWN_EXIT,
+    UNKNOWN_EXIT_CODE,
     ExecMessage,
     ExitMessage,
     FdMessage,
@@ -122,10 +122,10 @@ class _Process:
             code = await self._relay_io(await starting, open_fds)
             exit_message = _make_exit(code, f"exit code: {code}") if code else exit_message
         except SampanError as error:
-            exit_message = _make_exit(UNKNOWN_EXIT, error.message)
+            exit_message = _make_exit(UNKNOWN_EXIT_CODE, error.message)
         except Exception as error:  # the client always needs an Exit message
             log.exception("a client's program failed")
-            exit_message = _make_exit(UNKNOWN_EXIT, f"{type(error).__name__}: {error}")
+            exit_message = _make_exit(UNKNOWN_EXIT_CODE, f"{type(error).__name__}: {error}")
         finally:
             self._exited = True
             while not self._input.empty():  # unblock a waiting `enqueue`

@@ -21,11 +21,11 @@ from sampan.wire.buildkit.policy import (
     GitMeta,
     HttpMeta,
     ImageMeta,
-    MetaWish,
     PolicyAction,
     PolicyReply,
     PolicyRequest,
     SourceMeta,
+    SourceMetaRequest,
 )
 from sampan.wire.buildkit.protobuf import decode, encode
 
@@ -141,7 +141,7 @@ class SessionPolicy:
         return None
 
 
-def _check_metadata_request(source: str, request: MetaWish) -> None:
+def _check_metadata_request(source: str, request: SourceMetaRequest) -> None:
     """Raise PolicyRequestUnsupported if this engine can't provide the requested metadata."""
     if request.Image is not None and (
         request.Image.AttestationChain or request.Image.ResolveAttestations

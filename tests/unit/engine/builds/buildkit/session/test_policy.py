@@ -10,7 +10,13 @@ from sampan.engine.builds.source_policy import SourceDenied, SourceImageMetadata
 from sampan.oci.reference import parse_reference
 from sampan.wire.buildkit import policy
 from sampan.wire.buildkit.common import SourceOp
-from sampan.wire.buildkit.policy import CHECK, MetaWish, PolicyAction, PolicyDecision, PolicyReply
+from sampan.wire.buildkit.policy import (
+    CHECK,
+    PolicyAction,
+    PolicyDecision,
+    PolicyReply,
+    SourceMetaRequest,
+)
 from sampan.wire.buildkit.protobuf import decode
 from unit.engine.builds.buildkit.fakes import Client
 
@@ -42,7 +48,9 @@ def test_what_is_allowed_is_taken_as_it_is():
 
 
 def test_a_policy_learns_what_it_asks_for():
-    client = Client(CHECK, PolicyReply(request=MetaWish(Image=policy.ImageWish())), ALLOW)
+    client = Client(
+        CHECK, PolicyReply(request=SourceMetaRequest(Image=policy.ImageMetaRequest())), ALLOW
+    )
     check_image(client)
     assert read_source(client, 1).Image.Digest == "sha256:abc"
 
@@ -62,21 +70,28 @@ def test_a_refusal_has_its_reasons():
 
 
 def test_repositories_and_files_are_named_as_buildkit_names_them():
-    client = Client(CHECK, PolicyReply(request=MetaWish(Git=policy.GitWish())), ALLOW)
+    client = Client(
+        CHECK, PolicyReply(request=SourceMetaRequest(Git=policy.GitMetaRequest())), ALLOW
+    )
     url = GitUrl("https://git.test/app.git", ref="main", subdir="web")
     asyncio.run(SessionPolicy(client.get).check_repository(url, learn_text))
     source = read_source(client, 1)
     assert source.Source.identifier == "git://git.test/app.git#main:web"
     assert source.Source.attrs == {"git.fullurl": "https://git.test/app.git"}
     assert source.Git.Checksum == "0123"
-    client = Client(CHECK, PolicyReply(request=MetaWish(HTTP=policy.HttpWish())), ALLOW)
+    client = Client(
+        CHECK, PolicyReply(request=SourceMetaRequest(HTTP=policy.HttpMetaRequest())), ALLOW
+    )
     asyncio.run(SessionPolicy(client.get).check_file("http://web.test/x", learn_text))
     assert read_source(client, 1).HTTP.Checksum == "0123"
 
 
 @pytest.mark.parametrize(
     "wish",
-    [MetaWish(Image=policy.ImageWish(AttestationChain=True)), MetaWish(Image=policy.ImageWish())],
+    [
+        SourceMetaRequest(Image=policy.ImageMetaRequest(AttestationChain=True)),
+        SourceMetaRequest(Image=policy.ImageMetaRequest()),
+    ],
     ids=["signatures", "without end"],
 )
 def test_what_cant_be_told_ends_the_build(wish):
