@@ -269,7 +269,7 @@ class Restic:
         trees = {snapshot.short_id: snapshot.tree for snapshot in snapshots}
         trees |= {snapshot.id[:8]: snapshot.tree for snapshot in snapshots}
         for snapshot in snapshots:
-            snapshot.check_parts(trees)
+            snapshot.record_damaged_parts(trees)
         self._current_ids = ids
         return snapshots
 

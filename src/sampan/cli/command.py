@@ -79,7 +79,7 @@ class Command:
 
 def count_arguments(usage: str) -> tuple[int, int | None]:
     """Return the minimum and maximum argument counts for a usage such as "NAME [NAME...]"."""
-    tokens = [token for token in usage.split() if token != "[OPTIONS]"]
+    tokens = [part for part in usage.split() if part != "[OPTIONS]"]
     required = sum(not token.startswith("[") for token in tokens)
     return required, None if "..." in usage else len(tokens)
 

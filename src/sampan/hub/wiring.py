@@ -154,7 +154,7 @@ class Hub:
             interval_s=FLUSH_INTERVAL_S,
             initial_delay_s=FLUSH_INTERVAL_S,
         )
-        self._tasks.create_task(flush(complaint="pull counts not written"))
+        self._tasks.create_task(flush(error_message="pull counts not written"))
 
     async def load_extras(self) -> None:
         """Load everything besides the registry and start serving it. Raises InvalidArgument."""

@@ -15,12 +15,12 @@ from sampan.oci.mediatypes import INDEXES, MANIFESTS
 __all__ = [
     "Platform",
     "PlatformMismatch",
-    "best",
+    "find_best_platform",
     "host_platform",
-    "normalise",
+    "is_compatible",
+    "normalize_platform",
     "parse_platform",
-    "select",
-    "serves",
+    "select_manifest",
 ]
 
 # (name in uname or user input) -> (architecture, variant)

@@ -160,9 +160,8 @@ def is_transfer_retryable(error: ErrorResponse) -> bool:
 
 async def sleep_backoff(attempt: int, error: ErrorResponse | None = None) -> None:
     """Sleep for the Retry-After of `error`, or else an exponential backoff with jitter."""
-    seconds = min(INITIAL_BACKOFF_S * 2 ** (attempt - 1), MAX_BACKOFF_S) * random.uniform(
-        0.75, 1.25
-    )  # noqa: S311 - no secret
+    jitter = random.uniform(0.75, 1.25)  # noqa: S311 - not a secret
+    seconds = min(INITIAL_BACKOFF_S * 2 ** (attempt - 1), MAX_BACKOFF_S) * jitter
     if error is not None and error.retry_after_s is not None:
         seconds = min(error.retry_after_s, MAX_RETRY_AFTER_S)
     await asyncio.sleep(seconds)

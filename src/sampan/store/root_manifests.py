@@ -158,9 +158,8 @@ class RootManifests:
 
     def is_referenced(self, root: Digest) -> bool:
         """Return whether a tag, a repository digest or an image refers to the root manifest."""
-        return bool(
-            self._database.query(f"SELECT 1 FROM ({REFERENCED_ROOTS_SQL}) WHERE top = ?", (root,))
-        )  # noqa: S608 - a constant
+        query = f"SELECT 1 FROM ({REFERENCED_ROOTS_SQL}) WHERE top = ?"  # noqa: S608 - a constant
+        return bool(self._database.query(query, (root,)))
 
     def walk(self, start: Iterable[Digest]) -> Iterator[Digest]:
         """Yield these documents and the manifests and blobs that they refer to, each once."""

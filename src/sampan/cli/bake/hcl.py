@@ -50,7 +50,7 @@ class HclParser(HclTokenizer):
         self._advance()
         self._parse_body(root)
         if self._kind:
-            raise self._make_error(f"unexpected {self._token!r}")
+            raise self._make_error(f"unexpected {self._lexeme!r}")
         return root
 
     def _parse_body(self, block: HclBlock) -> None:
@@ -94,7 +94,7 @@ class HclParser(HclTokenizer):
         if level == len(OPERATORS_BY_PRECEDENCE):
             return self._parse_unary()
         left = self._parse_binary(level + 1)
-        while self._kind == "sign" and self._token in OPERATORS_BY_PRECEDENCE[level]:
+        while self._kind == "sign" and self._lexeme in OPERATORS_BY_PRECEDENCE[level]:
             operation = OPERATORS_BY_PRECEDENCE[level][self._advance()]
             left = make_binary(operation, left, self._parse_binary(level + 1))
         return left
@@ -149,7 +149,7 @@ class HclParser(HclTokenizer):
             return self._parse_list()
         if self._accept("{"):
             return self._parse_object()
-        raise self._make_error(f"unexpected {self._token or 'end'!r}")
+        raise self._make_error(f"unexpected {self._lexeme or 'end'!r}")
 
     def _parse_name(self) -> Expression:
         """Parse a keyword constant, a variable or a function call."""
@@ -169,7 +169,7 @@ class HclParser(HclTokenizer):
         return lambda scope: scope.call(name, arguments)
 
     def _parse_list(self) -> Expression:
-        if self._kind == "name" and self._token == "for":
+        if self._kind == "name" and self._lexeme == "for":
             return self._parse_for("]")
         items = []
         while not self._accept("]"):
@@ -180,7 +180,7 @@ class HclParser(HclTokenizer):
         return lambda scope: [item(scope) for item in items]
 
     def _parse_object(self) -> Expression:
-        if self._kind == "name" and self._token == "for":
+        if self._kind == "name" and self._lexeme == "for":
             return self._parse_for("}")
         items = []
         while not self._accept("}"):
@@ -199,7 +199,7 @@ class HclParser(HclTokenizer):
         second = self.parse_expression() if self._accept("=>") else None
         is_grouped = self._accept("...")
         condition = make_constant(value=True)
-        if self._kind == "name" and self._token == "if":
+        if self._kind == "name" and self._lexeme == "if":
             self._advance()
             condition = self.parse_expression()
         self._expect(end)
@@ -245,9 +245,9 @@ class HclParser(HclTokenizer):
             self._text, self._offset
         )
         if match is None:
-            raise self._make_error(f"unterminated heredoc {self._token.strip()}")
+            raise self._make_error(f"unterminated heredoc {self._lexeme.strip()}")
         text = self._text[self._offset : match.start()]
-        if self._token.startswith("<<-"):
+        if self._lexeme.startswith("<<-"):
             import textwrap
 
             text = textwrap.dedent(text)
@@ -259,7 +259,7 @@ class HclParser(HclTokenizer):
         """Parse text with `${..}` and `%{..}` up to its closing quote, or to the end."""
         template = self._parse_parts(quoted=quoted)
         if self._kind:
-            raise self._make_error(f"unexpected {self._token!r}")
+            raise self._make_error(f"unexpected {self._lexeme!r}")
         self._offset += quoted
         return template
 
@@ -271,7 +271,7 @@ class HclParser(HclTokenizer):
         parts: list[Expression] = []
         literal = ""
         while True:
-            self._kind = self._token = ""
+            self._kind = self._lexeme = ""
             char = self._text[self._offset : self._offset + 1]
             marker = self._text[self._offset : self._offset + 2]
             if char == ('"' if quoted else ""):
@@ -284,7 +284,7 @@ class HclParser(HclTokenizer):
                     self._offset += 1
                     literal = literal.rstrip()
                 self._advance()
-                if marker == "%{" and self._token in {"else", "endif", "endfor"}:
+                if marker == "%{" and self._lexeme in {"else", "endif", "endfor"}:
                     break
                 parts += [make_constant(literal)] * bool(literal)
                 literal = ""
@@ -310,7 +310,7 @@ class HclParser(HclTokenizer):
 
     def _parse_directive(self, *, quoted: bool) -> Expression:
         """Parse `%{if ..}..%{else}..%{endif}` or `%{for ..}..%{endfor}` from its first word."""
-        if self._token == "for":
+        if self._lexeme == "for":
             list_scopes = self._parse_for_clause()
             self._close_interpolation()
             body = self._parse_parts(quoted=quoted)
@@ -324,7 +324,7 @@ class HclParser(HclTokenizer):
         self._close_interpolation()
         if_true = self._parse_parts(quoted=quoted)
         if_false = make_constant("")
-        if self._token == "else":
+        if self._lexeme == "else":
             self._close_interpolation("else")
             if_false = self._parse_parts(quoted=quoted)
         self._close_interpolation("endif")
@@ -335,8 +335,8 @@ class HclParser(HclTokenizer):
         if keyword and self._advance() != keyword:
             raise self._make_error(f"expected {keyword!r}")
         trims = self._accept("~")
-        if self._token != "}":
-            raise self._make_error(f"expected '}}' instead of {self._token or 'the end'!r}")
+        if self._lexeme != "}":
+            raise self._make_error(f"expected '}}' instead of {self._lexeme or 'the end'!r}")
         while trims and self._text[self._offset : self._offset + 1].isspace():
             self._offset += 1
 

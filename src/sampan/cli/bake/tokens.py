@@ -16,27 +16,27 @@ _TOKEN = re.compile(
 
 
 class HclTokenizer:
-    """An HCL tokenizer. `_kind` and `_token` are the current token, which ends at `_offset`."""
+    """An HCL tokenizer. `_kind` and `_lexeme` are the current token, which ends at `_offset`."""
 
     def __init__(self, text: str) -> None:
         self._text = text
         self._offset = 0
-        self._kind = self._token = ""
+        self._kind = self._lexeme = ""
         self._heredoc_marker = ""
 
     def _advance(self) -> str:
         """Advance by one token, and return the one that was current."""
-        previous = self._token
+        previous = self._lexeme
         while True:
             match = _TOKEN.match(self._text, self._offset)
             if match is None:
                 if self._offset < len(self._text):
                     raise self._make_error(f"unexpected {self._text[self._offset]!r}")
-                self._kind = self._token = ""
+                self._kind = self._lexeme = ""
                 return previous
             self._offset = match.end()
             if match["space"] is None:
-                self._kind, self._token = str(match.lastgroup), match[0]
+                self._kind, self._lexeme = str(match.lastgroup), match[0]
                 if match["mark"]:
                     self._kind, self._heredoc_marker = "heredoc", match["mark"]
                 return previous
@@ -47,11 +47,11 @@ class HclTokenizer:
 
     def _accept(self, symbol: str) -> bool:
         """Skip the current token if it is `symbol`, and return whether it was."""
-        if self._kind != "sign" or self._token != symbol:
+        if self._kind != "sign" or self._lexeme != symbol:
             return False
         self._advance()
         return True
 
     def _expect(self, symbol: str) -> None:
         if not self._accept(symbol):
-            raise self._make_error(f"expected {symbol!r} instead of {self._token or 'the end'!r}")
+            raise self._make_error(f"expected {symbol!r} instead of {self._lexeme or 'the end'!r}")

@@ -144,7 +144,7 @@ def _decode_scalar(kind: Any, value: Any) -> Any:
     if kind is Any:
         return value
     if kind in {Bytes, Duration, FileMode, Float32}:
-        return kind.read(value)
+        return kind.parse(value)
     if kind is str:
         if isinstance(value, bool | float):
             raise TypeError(f"expected text, got {format_scalar(value)}")

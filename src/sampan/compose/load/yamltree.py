@@ -38,9 +38,7 @@ def _find_libyaml() -> Any:
     return None
 
 
-class _PythonParser(
-    yaml.reader.Reader, yaml.scanner.Scanner, yaml.parser.Parser, yaml.composer.Composer
-):  # type: ignore[misc]  # PyYAML has no types
+class _PythonParser(yaml.reader.Reader, yaml.scanner.Scanner, yaml.parser.Parser, yaml.composer.Composer):  # type: ignore[misc]  # fmt: skip
     """PyYAML's own parser, for installations without libyaml."""
 
     def __init__(self, text: str) -> None:

@@ -15,7 +15,7 @@ from sampan.builder.secrets import BuildSecrets
 from sampan.errors import InvalidArgument
 
 # The user name that GitHub, GitLab and others accept with a token.
-_TOKEN_USERNAME = "x-access-token"
+_TOKEN_USERNAME = "x-access-token"  # noqa: S105 - a user name
 
 
 async def find_git_authorization(secrets: BuildSecrets, remote: str) -> str:

@@ -155,7 +155,7 @@ class BuildExecutor:
             cgroup = self._get_cgroup_path(step.id, host.CgroupParent)
             try:
                 return await self._run(
-                    self._make_runtime(group=cgroup), bundle, mapped_step, output
+                    self._make_runtime(cgroup=cgroup), bundle, mapped_step, output
                 )
             except BaseException:
                 await run_shielded(

@@ -100,7 +100,7 @@ def _parse(snippet: str) -> list[_Directive]:
     depth = 0
     is_first = True
     for token in _TOKEN.findall(snippet):
-        if token == "\n":
+        if token == "\n":  # noqa: S105 - a token of the Caddyfile
             is_first = depth == 0
         elif not token.startswith("#"):
             if is_first:

@@ -321,7 +321,7 @@ class DataRollback(ContainerOperation, kw_only=True):
         volumes = [location for location in snapshots_by_location if location.is_volume]
         binds = [location for location in snapshots_by_location if not location.is_volume]
         async with AsyncExitStack() as restarts:
-            async with claim(volumes), claim(binds, swaps=False):
+            async with claim(volumes), claim(binds, swaps_directories=False):
                 await self._record_stopping(project, users, request)
                 for user in users:
                     with suppress(NotModified):

@@ -28,7 +28,8 @@ from sampan.hub.audit.senders import get_actor
 from sampan.hub.db.rows import count_rows, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 
-BUILDS_TOKEN_ID = "builds"  # pseudo token ID that can appear only in tokens signed by the hub
+# A pseudo token ID that can appear only in tokens signed by the hub.
+BUILDS_TOKEN_ID = "builds"  # noqa: S105 - not a secret
 
 
 class OrganisationToken(Struct, frozen=True):

@@ -58,7 +58,7 @@ RIGHT_BY_ACTION: dict[RegistryAction, Right] = {
 _SCOPE_ACTIONS = {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}
 _CATALOG_GRANT = Grant(REGISTRY, CATALOG, (ALL,))
 _INSUFFICIENT_SCOPE = "insufficient_scope"
-_INVALID_TOKEN = "invalid_token"
+_INVALID_TOKEN = "invalid_token"  # noqa: S105 - an error code
 
 
 class RegistryAccess(Collaborator, kw_only=True):

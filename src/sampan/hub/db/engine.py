@@ -34,7 +34,7 @@ from sampan.lib.sqlitespare import CHECKPOINT_PAGES, ensure_spare_pages, reserve
 log = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
-P = ParamSpec("Given")
+P = ParamSpec("P")
 TransactionFunction = Callable[Concatenate[Connection, P], Result]
 
 BUSY_TIMEOUT_S = 30

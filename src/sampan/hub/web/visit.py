@@ -41,7 +41,7 @@ SESSION_COOKIE = "sampan_session"
 VISITOR_COOKIE = "sampan_visit"
 THEME_COOKIE = "sampan_theme"
 THEMES = ("light", "dark")
-CSRF_FIELD = "form_token"  # noqa: S105 - the name of a field
+CSRF_FIELD = "form_token"
 YEAR_S = 365 * 24 * 3600
 _ANONYMOUS_FORMS = frozenset(
     {"/login", "/login/code", "/login/company", "/signup", "/theme", "/forgot"}

@@ -44,7 +44,7 @@ __all__ = [
     "BadEntry",
     "DirectoryInTheWay",
     "Extractor",
-    "clean_parts",
+    "split_clean",
 ]
 
 _OVERLAY_XATTRS = ("trusted.overlay.", "user.overlay.")

@@ -32,7 +32,7 @@ class ProjectStatsListing(Listing):
     def render(self, items: Iterable[Any], format_text: str = "", *, strict: bool = False) -> str:
         samples: dict[str, list[stats.Sample]] = {}
         for reading in filter(lambda row: row.sample, items):
-            samples.setdefault(self._projects[reading.asked], []).append(reading.sample)
+            samples.setdefault(self._projects[reading.container], []).append(reading.sample)
         rows = [stats.StatsReading(name) for name in sorted(samples)]
         for row in rows:
             row.sample = sum_samples(samples[row.container]) | {"name": row.container, "id": ""}

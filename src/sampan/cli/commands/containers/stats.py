@@ -120,7 +120,7 @@ def _make_cell(extract: Any, placeholder: str = PLACEHOLDER) -> Any:
 def make_listing(*, no_trunc: bool) -> Listing:
     """Define the table of `stats`; `no_trunc` shows full container IDs."""
     columns: dict[str, Any] = {
-        "Container": ("CONTAINER", lambda reading: reading.asked),
+        "Container": ("CONTAINER", lambda reading: reading.container),
         "Name": ("NAME", _make_cell(lambda sample: sample["name"].removeprefix("/"))),
         "ID": ("CONTAINER ID", _make_cell(lambda s: s["id"] if no_trunc else shorten_id(s["id"]))),
         "CPUPerc": ("CPU %", _make_cell(lambda sample: f"{compute_cpu_percent(sample):.2f}%")),

@@ -28,7 +28,7 @@ from sampan.rpc.calls import CallFailed, make_call_error
 from sampan.wire.buildkit.common import Code, Definition, Status
 from sampan.wire.buildkit.control import CacheOptions, SolveRequest
 
-P = ParamSpec("Arguments")
+P = ParamSpec("P")
 T = TypeVar("T")
 
 REGISTER_TIMEOUT_S = 10.0

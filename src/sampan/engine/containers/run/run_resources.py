@@ -75,7 +75,7 @@ class RunResources(Collaborator, kw_only=True):
             shm = self.shm.acquire(container)
             steps.append(self._acquire_with_undo("shm", undo, shm, self.shm.release, container))
         rootfs, connected, task, *_ = await gather_all(*steps)
-        run = RunEnvironment(container.mounts, connected.outward)
+        run = RunEnvironment(container.mounts, connected.port_endpoint)
         for feature in self.features:
             run = await feature.acquire(container, run)
         return AcquiredResources(rootfs, connected, task, run.mounts)
