@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from sampan.cli.commands.help.label_texts import INTERNAL_LABELS, REPLACEMENTS, TOPICS
-from sampan.lib.labels import KNOWN_LABELS, PREFIX
+from sampan.wire.extensions.labels import KNOWN_LABELS, PREFIX
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "labels.md"
-BEGIN = "<!-- made of lib/labels.py and cli/commands/help/label_texts.py -->"
+BEGIN = "<!-- made of wire/extensions/labels.py and cli/commands/help/label_texts.py -->"
 END = "<!-- end -->"
 
 SHORT_KEYS = {  # directly under `x-sampan`, with the settings that they stand for

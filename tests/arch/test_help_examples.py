@@ -9,11 +9,11 @@ from arch.sources import ROOT
 
 # pytest finds the fixture `_parse_only` by its imported name.
 from arch.test_document_commands import _parse_only, list_complaints, list_ours  # noqa: F401
+from sampan.cli.command_table import EXTRA_NAMES
 from sampan.cli.commands.help.examples import read_examples
 from sampan.cli.commands.help.label_texts import LABEL_TEXTS
-from sampan.cli.commands.help.lessons import LABELS_BY_COMMAND, format_help_sections
-from sampan.cli.verbs import EXTRA_NAMES
-from sampan.lib.labels import KNOWN_LABELS, PREFIX, check_labels, read_labels
+from sampan.cli.commands.help.sections import LABELS_BY_COMMAND, format_help_sections
+from sampan.wire.extensions.labels import KNOWN_LABELS, PREFIX, check_labels, read_labels
 
 DOCKER_GROUPS = "builder buildx container context image manifest plugin stack swarm system"
 DOCKER_VERBS = {

@@ -11,7 +11,13 @@ from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.label_checks import EXTENSION_KEYS
 from sampan.compose.model.updates import read_update_settings
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import DOMAIN_LOGIN, KNOWN_LABELS, PREFIX, UPDATE_SETTING, check_labels
+from sampan.wire.extensions.labels import (
+    DOMAIN_LOGIN,
+    KNOWN_LABELS,
+    PREFIX,
+    UPDATE_SETTING,
+    check_labels,
+)
 
 _NAME = r"([a-z][a-z0-9.-]*)"
 _WRITTEN = re.compile(rf"org\.sampan\.{_NAME}")
@@ -22,7 +28,7 @@ _BEGINNINGS = {f"{PREFIX}scale", f"{PREFIX}proxy", f"{PREFIX}proxy-protocol"}  #
 def list_labels(source):
     """Return the labels that a source file writes out, or joins to a constant of the table."""
     labels = {PREFIX + name for name in _WRITTEN.findall(source)}
-    if "from sampan.lib.labels import" in source:
+    if "from sampan.wire.extensions.labels import" in source:
         for constant, start in _CONSTANTS.items():
             joined = re.findall(rf"\b{constant}(?:\}}| \+ \"){_NAME}", source)
             labels |= {start + name for name in joined}
@@ -35,7 +41,9 @@ def test_the_code_reads_no_label_that_the_table_lacks():
         if path.suffix in {".py", ".html"}:
             read |= list_labels(path.read_text())
     assert len(read) > 25
-    assert read - KNOWN_LABELS.keys() - _BEGINNINGS == set(), "add a row to KNOWN in lib/labels.py"
+    assert read - KNOWN_LABELS.keys() - _BEGINNINGS == set(), (
+        "add a row to KNOWN in wire/extensions/labels.py"
+    )
 
 
 @pytest.mark.parametrize(
@@ -47,7 +55,7 @@ def test_the_code_reads_no_label_that_the_table_lacks():
     ],
 )
 def test_a_label_in_the_code_is_found(code, label):
-    assert list_labels(f"from sampan.lib.labels import PREFIX\n{code}") == {label}
+    assert list_labels(f"from sampan.wire.extensions.labels import PREFIX\n{code}") == {label}
 
 
 def test_each_label_has_a_text():

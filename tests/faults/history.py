@@ -13,7 +13,7 @@ from itertools import count
 
 from faults.outcome import Outcome, check_log, eventually, read_memory_kib, watch_engine
 from integration.harness import BUSYBOX
-from sampan.engine.builds.cache_use import MAX_CACHED_STEPS
+from sampan.engine.builds.cache_usage import MAX_CACHED_STEPS
 from support.accounts import read_process
 from support.programs import program
 from support.tarballs import make_tar

@@ -28,7 +28,7 @@ from sampan.linux import libc
 
 SAMPAN = Path(sys.executable).with_name("sampan")
 _MODULES = {
-    "daemon": ("sampan.daemon.main", "sampan.daemon.wiring", "sampan.daemon.late_parts"),
+    "daemon": ("sampan.daemon.main", "sampan.daemon.wiring", "sampan.daemon.lazy_wiring"),
     "hub": ("sampan.hub.main", "sampan.hub.wiring", "sampan.hub.extras"),
     "compose": (
         "sampan.cli.commands.compose.main",
@@ -41,7 +41,7 @@ _MODULES = {
     "flags": (  # no verb: the commands that tests/contract/cli compares
         "ipaddress",
         "sampan.cli.commands.containers.run",
-        "sampan.cli.commands.services.verbs",
+        "sampan.cli.commands.services.subcommands",
         "sampan.cli.runflags.body",
         "sampan.cli.serviceflags.creation",
         "sampan.cli.serviceflags.update",

@@ -1,1 +1,1 @@
-"""Backups of volumes and projects with restic: saving, restoring, testing, and the schedule."""
+"""The former location of `sampan.backup_worker`, retained for daemons of older releases."""

@@ -15,8 +15,8 @@ from pathlib import Path
 from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
 from sampan.builder.cache.document import embed_steps, select_final_steps
 from sampan.builder.cache.mounts import CacheMounts
+from sampan.builder.cache.namespace import get_cache_namespace
 from sampan.builder.cache.records import SolvedStep, StepCache
-from sampan.builder.cache.space import get_cache_namespace
 from sampan.builder.executor import StepExecutor
 from sampan.builder.exporters import store_child
 from sampan.builder.files.remote_sources import Downloader

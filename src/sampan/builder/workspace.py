@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from sampan.builder.exporters import NewLayer, extend_chain
 from sampan.builder.files.directory import DirectoryTree
-from sampan.builder.files.new_folders import NewDirectories
+from sampan.builder.files.new_directories import NewDirectories
 from sampan.builder.files.trees import FileTree
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.lib.concurrency.cleanup import run_shielded

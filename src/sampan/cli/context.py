@@ -86,7 +86,7 @@ class Context:
         from sampan.client.transport import DEFAULT_HOST
 
         if os.geteuid():
-            from sampan.lib.user_places import find_user_socket
+            from sampan.lib.xdg import find_user_socket
 
             if os.access(socket := find_user_socket(self.environment), os.F_OK):
                 return f"unix://{socket}"
@@ -115,7 +115,7 @@ class Context:
     def warn_of_labels(self, labels: dict[str, str], object_type: str) -> None:
         """Print warnings about Sampan labels, for API responses that have no warnings field."""
         if labels:
-            from sampan.lib.labels import check_labels
+            from sampan.wire.extensions.labels import check_labels
 
             for warning in check_labels(labels, object_type):
                 self.err(f"WARNING: {warning}\n")

@@ -16,9 +16,9 @@ import os
 import sys
 
 from sampan.cli.command import PROGRAM, Exit
+from sampan.cli.command_table import ALIASES, GROUPS, MAX_COMMAND_WORDS, find_row, read_row
 from sampan.cli.config import get_config_directory
 from sampan.cli.context import Context
-from sampan.cli.verbs import ALIASES, GROUPS, MAX_COMMAND_WORDS, find_row, read_row
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, FlagError, Flags, parse
 
@@ -55,9 +55,9 @@ GLOBAL_FLAGS = (
 def get_version() -> str:
     """Return Sampan's version; when run as `docker`, a Docker version, which programs compare."""
     if PROGRAM != "docker":
-        from sampan.lib import provenance
+        from sampan.lib import build_info
 
-        return provenance.read_version()
+        return build_info.read_version()
     from sampan.wire.versions import REPORTED_VERSION
 
     return REPORTED_VERSION
@@ -66,9 +66,9 @@ def get_version() -> str:
 def _format_version() -> str:
     if PROGRAM != "docker":
         return f"Sampan version {get_version()}\n"
-    from sampan.lib import provenance
+    from sampan.lib import build_info
 
-    return f"Docker version {get_version()}, build {provenance.read_commit()}\n"
+    return f"Docker version {get_version()}, build {build_info.read_commit()}\n"
 
 
 def find_subcommand(args: Sequence[str]) -> tuple[str, int]:

@@ -125,7 +125,7 @@ def _make_constant(value: object) -> Callable[[object], object]:
 
 def render_document(document: dict[str, Any], text: str, name: str = "") -> str:
     """Render the template `text`, called `name`, over one of the API's documents. Raises Exit."""
-    from sampan.cli.shapes import to_go_value
+    from sampan.cli.go_types import to_go_value
     from sampan.lib.gotemplate.nodes import TemplateError
 
     template = parse_template(unescape(text), name=name, status=TEMPLATE_STATUS)

@@ -6,9 +6,7 @@ For a Docker command that Sampan does not support, the error says so instead of 
 import sys
 
 from sampan.cli.command import PROGRAM, Command
-from sampan.cli.commands.help.lessons import list_help_sections
-from sampan.cli.hints import Iterable, Sequence
-from sampan.cli.verbs import (
+from sampan.cli.command_table import (
     ALIASES,
     EXTRA_NAMES,
     GROUPS,
@@ -17,6 +15,8 @@ from sampan.cli.verbs import (
     map_names_to_rows,
     read_row,
 )
+from sampan.cli.commands.help.sections import list_help_sections
+from sampan.cli.hints import Iterable, Sequence
 from sampan.lib.text.flags import Flag
 from sampan.lib.text.optionlines import format_option, lay_out_options
 

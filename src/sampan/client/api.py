@@ -125,7 +125,7 @@ class Client:
         """Return whether the engine has a feature of `lib.features`; ping it if not known yet."""
         from contextlib import suppress
 
-        from sampan.lib.features import read_features
+        from sampan.wire.extensions.features import read_features
 
         if self._engine_headers is None:
             with suppress(EngineError):  # an error response has the headers too

@@ -13,7 +13,7 @@ from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.features import (
+from sampan.wire.extensions.features import (
     DATA_ROLLBACK,
     PROJECT_FILES,
     READY_PROGRESS,
@@ -137,7 +137,7 @@ class EngineApi:
 
     def fetch_diagnosis(self, container: str) -> str:
         """Return the lines with the cause of a failure and its fix; "" if the engine has none."""
-        from sampan.wire.recorder.wording import format_diagnosis
+        from sampan.wire.recorder.formatting import format_diagnosis
 
         try:
             if not self.client.has_feature(RECORDER):

@@ -27,7 +27,7 @@ from sampan.engine.builds.buildkit.solves import Solves
 from sampan.engine.builds.buildkit.worker import WorkerDescription
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.cache_registry import RegistryCaches
-from sampan.engine.builds.cache_use import BuildCacheUsage
+from sampan.engine.builds.cache_usage import BuildCacheUsage
 from sampan.engine.builds.caches import BuildCaches
 from sampan.engine.builds.executor import BuildExecutor
 from sampan.engine.builds.network import make_pid_lookup

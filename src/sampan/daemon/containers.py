@@ -14,7 +14,7 @@ from sampan.daemon.internet.domains import make_domain_targets
 from sampan.daemon.internet.sockets import make_container_sockets
 from sampan.daemon.listeners import list_unix_socket_paths
 from sampan.daemon.mechanisms import Mechanisms, make_dns_settings
-from sampan.engine.auto_updates.kept_tags import RetainedTags
+from sampan.engine.auto_updates.retained_tags import RetainedTags
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.image_mounts import ImageMounts
@@ -45,19 +45,19 @@ from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.run.wait import Waiter
-from sampan.engine.containers.service_verbs import UpdateAwareOperations
 from sampan.engine.containers.spec.bundle import BundleWriter
 from sampan.engine.containers.spec.etc_files import EtcFiles
-from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
-from sampan.engine.containers.spec.shifted_volumes import IdMappedVolumes
+from sampan.engine.containers.spec.idmapped_volumes import IdMappedVolumes
+from sampan.engine.containers.spec.seccomp_resolver import SeccompResolver
 from sampan.engine.containers.spec.task import TaskSpecBuilder
 from sampan.engine.containers.symptoms import Symptom
+from sampan.engine.containers.update_aware import UpdateAwareOperations
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.engine.sockets.listening import SocketListeners
-from sampan.engine.trash.keeper import TrashKeeper
+from sampan.engine.trash.container_trash import TrashKeeper
 from sampan.engine.updates.gate import UpdateGate
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
@@ -178,13 +178,13 @@ class ContainerWiring:
     def replacer(self) -> "Replacer":
         """The rolling update operation; its modules are loaded on first use."""
         from sampan.engine.updates.changed_data import ChangedData
+        from sampan.engine.updates.cutover import ContainerCutover
         from sampan.engine.updates.data import UpdateData
-        from sampan.engine.updates.handover import ContainerCutover
         from sampan.engine.updates.history import DOCUMENT_KIND, ProjectHistories
         from sampan.engine.updates.readiness import ReadinessWatch
         from sampan.engine.updates.replacer import Replacer
+        from sampan.engine.updates.revert import DataReverter
         from sampan.engine.updates.running_requests import RunningRequests
-        from sampan.engine.updates.set_back import DataReverter
         from sampan.engine.updates.undo import UpdateUndo
 
         shared = self._shared

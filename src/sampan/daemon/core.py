@@ -8,9 +8,9 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.instance import Instance
 from sampan.engine.containers.claims.claims import DataClaims, make_claims
 from sampan.engine.containers.live import BackgroundTasks, LiveContainers
+from sampan.engine.containers.operation import OperationDependencies
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.registry import DOCUMENT_KIND, ContainerRegistry
-from sampan.engine.containers.verb import OperationDependencies
 from sampan.engine.events import EventLog
 from sampan.engine.images.users import ImageUser
 from sampan.engine.info import ObjectCounts

@@ -18,7 +18,7 @@ from sampan.lib.log import fields
 from sampan.store.gc import GarbageCollector
 
 if TYPE_CHECKING:
-    from sampan.engine.builds.cache_use import BuildCacheUsage  # imports most of the builder
+    from sampan.engine.builds.cache_usage import BuildCacheUsage  # imports most of the builder
 
 log = logging.getLogger(__name__)
 

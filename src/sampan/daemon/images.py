@@ -25,8 +25,8 @@ from sampan.engine.images.remove import ImageRemover
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.engine.trash.sweeper import TrashSweeper
-from sampan.lib.user_places import find_base_directory
 from sampan.lib.web.proxies import read_proxies
+from sampan.lib.xdg import find_base_directory
 from sampan.registry.client import Registries
 from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistrySettings

@@ -154,7 +154,7 @@ def _set_up_privileges(config: DaemonConfig, instance: Instance) -> None:
     This comes before the engine's modules are loaded, some of which read the privileges.
     """
     if config.rootless:
-        from sampan.lib.user_places import find_runtime_directory
+        from sampan.lib.xdg import find_runtime_directory
         from sampan.runtime import rootless
 
         os.environ["XDG_RUNTIME_DIR"] = find_runtime_directory(os.environ)  # for reloads, as uid 0

@@ -16,7 +16,7 @@ from sampan.daemon.instance import Instance
 from sampan.daemon.userns import start_remapping
 from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.volumes import Volumes
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.lib.log import fields
 from sampan.linux.cgroups import CgroupLayout, mount_missing_controllers
 from sampan.linux.privileges import read_privileges
@@ -24,7 +24,7 @@ from sampan.network.model import DEFAULT_ADDRESS_POOLS, DnsDefaults, NetworkSett
 from sampan.network.service import NodeNetworking
 from sampan.runtime.monitor_client import share_dns_response
 from sampan.runtime.runtimes import OciRuntime, Runtimes
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.seccomp import SeccompPrograms
 from sampan.runtime.spec.spec_builder import build_default_sysctls
 from sampan.runtime.tasks import TaskService
@@ -100,14 +100,14 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
             list_job_volumes=lambda: _list_job_volumes(core),
         ),
         programs=SeccompPrograms(),
-        init_path=config.init_path or needs.INIT.find(),
+        init_path=config.init_path or dependencies.INIT.find(),
         remapping=remapping,
     )
 
 
 def _list_job_volumes(core: Core) -> set[str]:
-    from sampan.engine.jobs.needs import list_job_volumes
     from sampan.engine.jobs.store import JobStore
+    from sampan.engine.jobs.used_resources import list_job_volumes
 
     return list_job_volumes(JobStore(core.storage.open_documents("jobs")))
 

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 
 from sampan.daemon.network_scope import is_swarm_scoped
 from sampan.errors import SampanError, Unavailable
-from sampan.lib import provenance
+from sampan.lib import build_info
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.labels import PREFIX
 from sampan.linux.privileges import PrivilegedFeature, read_privileges
 from sampan.server.routers.networks import NetworksBackend
+from sampan.wire.extensions.labels import PREFIX
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
 from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmInfo
@@ -49,7 +49,7 @@ class LazySwarm:
         self._factory = factory
         self._wiring: SwarmWiring | None = None
         self._lock = asyncio.Lock()
-        self._install_stamp = provenance.read_install_stamp()
+        self._install_stamp = build_info.read_install_stamp()
 
     @property
     def is_member(self) -> bool:
@@ -68,7 +68,7 @@ class LazySwarm:
         """Load and start the swarm's modules, once. Raises DaemonUpgraded."""
         async with self._lock:
             if self._wiring is None:
-                if provenance.read_install_stamp() != self._install_stamp:
+                if build_info.read_install_stamp() != self._install_stamp:
                     raise DaemonUpgraded
                 wiring = await self._workers.run(self._factory)
                 await wiring.start()

@@ -17,7 +17,7 @@ from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.networks import NetworkNameInUse, matches_filters, view_network
 from sampan.swarm.control.references import NODE_NETWORKS
-from sampan.swarm.control.refusals import AmbiguousReference
+from sampan.swarm.control.rpc_errors import AmbiguousReference
 from sampan.swarm.model import Network
 from sampan.swarm.store.interface import ObjectMissing
 from sampan.wire.filters import Filters

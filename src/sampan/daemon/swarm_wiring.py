@@ -15,9 +15,9 @@ from sampan.daemon.instance import Instance
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_networks import AllNetworks
 from sampan.daemon.tasks.controller import TaskEngine
-from sampan.daemon.tasks.duties import SwarmRoles
 from sampan.daemon.tasks.images import SharedImages
 from sampan.daemon.tasks.payloads import PayloadFiles
+from sampan.daemon.tasks.roles import SwarmRoles
 from sampan.daemon.tasks.volumes import MovingVolumes
 from sampan.engine.containers.create.names import generate_name
 from sampan.engine.info import SystemInfo

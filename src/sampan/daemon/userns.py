@@ -25,7 +25,7 @@ from sampan.linux.userns import IdmapUnsupported, UserNamespace
 from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.subids import resolve_remap
 from sampan.runtime.system_user import create_system_user
-from sampan.store.overlay_trial import OverlayUnsupported
+from sampan.store.overlay_probe import OverlayUnsupported
 from sampan.store.snapshots import ShiftedView
 
 log = logging.getLogger(__name__)

@@ -43,7 +43,7 @@ from sampan.engine.info import (
 )
 from sampan.engine.updates.compose_updates import ComposeUpdates
 from sampan.engine.volumes import Volumes
-from sampan.lib import provenance
+from sampan.lib import build_info
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.linux.heap import trim_periodically
@@ -61,7 +61,7 @@ from sampan.server.routers.system import SystemRouter
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from sampan.daemon.late_parts import LazyComponents
+    from sampan.daemon.lazy_wiring import LazyComponents
     from sampan.daemon.swarm_wiring import SwarmWiring
     from sampan.server.metrics import EngineMetrics
 
@@ -283,8 +283,8 @@ class Daemon:
             },
             default_runtime=default.name,
             component_versions={default.name: read_version(default.path)},
-            commit=provenance.read_commit(),
-            built=provenance.read_build_time(),
+            commit=build_info.read_commit(),
+            built=build_info.read_build_time(),
             init_binary=Path(self._mechanisms.init_path).name,
             labels=config.labels,
             cdi_folders=config.cdi_directories,
@@ -356,7 +356,7 @@ async def _block_unrestored(core: Core) -> None:
 
 def _import_lazy_wiring() -> "LazyComponentsFactory":
     """Import the engine's lazy components, two fifths of its modules. Blocks."""
-    from sampan.daemon.late_parts import make_lazy_components
+    from sampan.daemon.lazy_wiring import make_lazy_components
 
     return make_lazy_components
 

@@ -11,6 +11,7 @@ from statistics import fmean
 
 from msgspec import Struct
 
+from sampan.wire.recorder.formatting import format_bytes, format_milliseconds, format_percent
 from sampan.wire.recorder.records import (
     LoadPoint,
     LoadReport,
@@ -18,7 +19,6 @@ from sampan.wire.recorder.records import (
     RequestPoint,
     SubjectTimeline,
 )
-from sampan.wire.recorder.wording import format_bytes, format_milliseconds, format_percent
 
 Curve = tuple[str, str]  # the paths of a line and of the area below it
 

@@ -8,7 +8,7 @@ from sampan.client.api import Client
 from sampan.dashboard.engine import EngineReader
 from sampan.errors import SampanError
 from sampan.wire.disk_totals import compute_totals
-from sampan.wire.recent import PlainJson
+from sampan.wire.newer_versions import PlainJson
 from sampan.wire.trash import TrashReport
 
 _MIN_INTERVAL_S = 600.0

@@ -9,9 +9,9 @@ from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.logs import read_logs
 from sampan.dashboard.rows import make_row
 from sampan.errors import InvalidArgument
+from sampan.wire.recorder.formatting import CRASH_LOOP_KINDS
 from sampan.wire.recorder.records import LoadReport, RecordedFact, SubjectTimeline
 from sampan.wire.recorder.subjects import SubjectView
-from sampan.wire.recorder.wording import CRASH_LOOP_KINDS
 
 SPANS = {"hour": (3600, 60), "day": (86400, 144), "month": (30 * 86400, 180)}  # seconds, points
 _LOAD_PATH = "/sampan/load"

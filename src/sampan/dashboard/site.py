@@ -28,8 +28,8 @@ from sampan.dashboard.overview import show_overview
 from sampan.dashboard.safety import show_safety
 from sampan.dashboard.service import show_service
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
-from sampan.lib.look.pages import SECURITY_HEADERS, make_environment, send_static
-from sampan.wire.recorder import wording
+from sampan.lib.theme.pages import SECURITY_HEADERS, make_environment, send_static
+from sampan.wire.recorder import formatting
 from sampan.wire.recorder.commands import join_command
 
 log = logging.getLogger(__name__)
@@ -59,11 +59,11 @@ class DashboardSite:
         self._prefix = f"/{secrets.token_hex(6)}/"
         self._allowed_hosts = {"localhost", host.lower()}
         self._templates = make_environment(_PACKAGE)
-        self._templates.globals |= {"charts": charts, "services": rows, "wording": wording}
+        self._templates.globals |= {"charts": charts, "services": rows, "wording": formatting}
         self._templates.globals["program"] = join_command(["sampan", *engine_options])
         self._templates.tests["failure"] = lambda part: isinstance(part, SampanError)
         self._templates.filters |= {
-            "size": wording.format_bytes,
+            "size": formatting.format_bytes,
             "shell": join_command,
             "clock": lambda time_s, time_format: time.strftime(time_format, time.localtime(time_s)),
             "seconds": lambda text: datetime.fromisoformat(text).timestamp(),

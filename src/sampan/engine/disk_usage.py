@@ -3,7 +3,7 @@
     images        unpacked layers and stored blobs, each once however many images share it
     containers    their writable layers (images' sizes in `docker images` are apparent sizes)
     volumes       their content and snapshots
-    build cache   results of steps, which may be layers of images too (see builds/cache_use.py), and
+    build cache   results of steps, which may be layers of images too (see builds/cache_usage.py), and
                   directories of cache mounts
 
 The trash is excluded from all of these; `measure_trash` reports it by kind. An image that a job or
@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.engine.builds.cache_use import BuildCacheUsage
+from sampan.engine.builds.cache_usage import BuildCacheUsage
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.images.listing import ImageListing
 from sampan.engine.images.prune_exclusions import PruneExclusions

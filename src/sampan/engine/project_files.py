@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.engine.containers.io import injected
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.linux.beneath import open_beneath
 from sampan.wire.codec import Wire
 

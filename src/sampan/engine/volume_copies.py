@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.run.pause import Pauser
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import Cancelled, Conflict, NotFound, Unsupported
@@ -26,7 +26,7 @@ from sampan.store.disk import measure_allocated, measure_files
 from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
 from sampan.store.trees.tree_copy import TreeCopy
-from sampan.volumes.folders import can_clone, remove_directory
+from sampan.volumes.directories import can_clone, remove_directory
 from sampan.volumes.model import LocalVolume, check_name
 from sampan.volumes.mount_sources import DataLocation
 from sampan.volumes.snapshots import DATA_DIRECTORY, VolumeSnapshots, read_archive, write_archive

@@ -18,9 +18,9 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument, NotFound
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.accounts.signup import CLOSED, OPEN, SIGN_UP_POLICIES
-from sampan.hub.company.settings import LOGINS_FILE, LoginSettings, load_login_settings
 from sampan.hub.db.engine import make_default_url
 from sampan.hub.mirror.settings import Upstream, add_credentials, parse_upstreams
+from sampan.hub.sso.settings import LOGINS_FILE, LoginSettings, load_login_settings
 from sampan.lib.log import LEVELS
 from sampan.lib.units import parse_size_bytes
 

@@ -15,11 +15,11 @@ from sampan.hub.accounts.two_factor import TwoFactorCodes, TwoFactorLogin
 from sampan.hub.api.calls import authenticate, make_json_response
 from sampan.hub.api.openapi import build_document
 from sampan.hub.api.routes import ENDPOINTS, HubApi
-from sampan.hub.automation.builds.work import BuildTokens
+from sampan.hub.automation.builds.executor import BuildTokens
 from sampan.hub.automation.service import Automation
-from sampan.hub.automation_setup import make_replication_runner
 from sampan.hub.config import HubConfig
 from sampan.hub.contents.scanner import ScanService
+from sampan.hub.replication_setup import make_replication_runner
 from sampan.hub.repositories.stats import RECOUNT_INTERVAL_S
 from sampan.hub.services import HubServices
 from sampan.hub.v2.calls import RegistryServices

@@ -10,20 +10,20 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts.login_tables import LDAP, OIDC
 from sampan.hub.accounts.users import Account
 from sampan.hub.automation.sealing import load_sealer
-from sampan.hub.company import people
-from sampan.hub.company.ldap_login import LdapAuthenticator
-from sampan.hub.company.people import AdmissionRules
-from sampan.hub.company.settings import OidcSettings
-from sampan.hub.company.suspension import WARNING_DAYS, mark_due_warnings, suspend_unseen
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.messages import EmailComposer, Mailer
+from sampan.hub.sso import identities
+from sampan.hub.sso.identities import AdmissionRules
+from sampan.hub.sso.ldap_login import LdapAuthenticator
+from sampan.hub.sso.settings import OidcSettings
+from sampan.hub.sso.suspension import WARNING_DAYS, mark_due_warnings, suspend_unseen
 from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.concurrency.workers import Workers
 
 if TYPE_CHECKING:
-    from sampan.hub.company.oidc_refresh import OidcRevalidator  # it loads aiohttp's client
-    from sampan.hub.web.visit import SiteRoute  # it loads the templates
+    from sampan.hub.sso.oidc_refresh import OidcRevalidator  # it loads aiohttp's client
+    from sampan.hub.web.web_request import SiteRoute  # it loads the templates
 
 HOUR_S = 3600.0
 MAX_ISSUER_LENGTH = 255
@@ -47,7 +47,7 @@ class LoginProviders:
         self.sso_title = settings.oidc.title if settings.oidc else ""
         self.directory: LdapAuthenticator | None = None
         if ldap := settings.ldap:
-            from sampan.hub.company.directory import LdapDirectory
+            from sampan.hub.sso.directory import LdapDirectory
 
             rules = AdmissionRules(LDAP, ldap.link, ldap.make_accounts, settings.teams)
             self.directory = LdapAuthenticator(LdapDirectory(ldap), rules, database)
@@ -57,18 +57,18 @@ class LoginProviders:
         oidc = self._settings.oidc
         if not oidc:
             return ()
-        from sampan.hub.web.views.company import OidcViews
+        from sampan.hub.web.views.sso import OidcViews
 
         revalidator = self._make_revalidator(oidc)
         self._database.write_now(
-            people.migrate_issuer, revalidator.rules, _normalize_issuer(oidc.former_issuer)
+            identities.migrate_issuer, revalidator.rules, _normalize_issuer(oidc.former_issuer)
         )
         return OidcViews(revalidator.provider, revalidator.rules, self.sealer).make_routes()
 
     def _make_revalidator(self, oidc: OidcSettings) -> "OidcRevalidator":
         """Build the component that revalidates users with their OIDC refresh tokens."""
-        from sampan.hub.company.oidc import OidcProvider
-        from sampan.hub.company.oidc_refresh import OidcRevalidator
+        from sampan.hub.sso.oidc import OidcProvider
+        from sampan.hub.sso.oidc_refresh import OidcRevalidator
 
         issuer = _normalize_issuer(oidc.issuer)
         rules = AdmissionRules(OIDC, oidc.link, oidc.make_accounts, self._settings.teams, issuer)

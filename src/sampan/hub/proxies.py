@@ -19,7 +19,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from aiohttp import web
 from msgspec import Struct
 
-from sampan.hub.audit.senders import begin_request
+from sampan.hub.audit.actors import begin_request
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)

@@ -29,7 +29,7 @@ from sampan.hub.keys import check_keys
 from sampan.hub.metrics import HubMetrics
 from sampan.hub.path_prefix import DeferredRoutes
 from sampan.hub.resources import get_staging_directory, make_collector, open_storage
-from sampan.hub.retention.tidier import RetentionEnforcer
+from sampan.hub.retention.enforcement import RetentionEnforcer
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.storage.s3 import S3Driver
 from sampan.hub.tables import open_database

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.errors import Unavailable, Unsupported
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.web.url_secrets import redact_credentials
 
@@ -37,7 +37,7 @@ _MAX_STDERR_BYTES = 4096
 class GitNotInstalled(Unsupported):
     def __init__(self) -> None:
         super().__init__(
-            "this needs the git program, which is not installed", hint=needs.GIT.hint()
+            "this needs the git program, which is not installed", hint=dependencies.GIT.hint()
         )
 
 

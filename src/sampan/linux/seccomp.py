@@ -14,7 +14,7 @@ import struct
 from typing import Any
 
 from sampan.errors import Internal, Unsupported
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.linux import libc
 
 # <seccomp.h>
@@ -71,9 +71,9 @@ class _Comparison(ctypes.Structure):
 
 def _load_libseccomp() -> ctypes.CDLL:
     try:
-        library = ctypes.CDLL(needs.SECCOMP.library)
+        library = ctypes.CDLL(dependencies.SECCOMP.library)
     except OSError as error:
-        raise Unsupported("libseccomp isn't installed", hint=needs.SECCOMP.hint()) from error
+        raise Unsupported("libseccomp isn't installed", hint=dependencies.SECCOMP.hint()) from error
     library.seccomp_init.restype = ctypes.c_void_p
     library.seccomp_init.argtypes = [ctypes.c_uint32]
     library.seccomp_release.argtypes = [ctypes.c_void_p]

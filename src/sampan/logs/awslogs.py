@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from sampan.errors import InvalidArgument
 from sampan.logs import awssign, tags
 from sampan.logs.destinations import HttpDestination
-from sampan.logs.goerrors import parse_bool_option, try_parse_int
+from sampan.logs.option_values import parse_bool_option, try_parse_int
 from sampan.logs.queue import QueuedLine
 
 _BOOL_OPTIONS = ("awslogs-create-group", "awslogs-create-stream")

@@ -20,7 +20,7 @@ from sampan.lib.go.goduration import format_duration
 from sampan.lib.units import parse_size_bytes
 from sampan.logs import tags
 from sampan.logs.destinations import SocketDestination
-from sampan.logs.goerrors import parse_bool_option, parse_duration_option_s, try_parse_int
+from sampan.logs.option_values import parse_bool_option, parse_duration_option_s, try_parse_int
 from sampan.logs.queue import QueuedLine
 
 _BOOL_OPTIONS = ("fluentd-async", "fluentd-request-ack", "fluentd-sub-second-precision")

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from sampan.errors import InvalidArgument
 from sampan.logs import tags
 from sampan.logs.destinations import SEVERITIES, SocketDestination
-from sampan.logs.goerrors import try_parse_int
+from sampan.logs.option_values import try_parse_int
 from sampan.logs.queue import QueuedLine
 
 _COMPRESSION_OPTIONS = ("gelf-compression-type", "gelf-compression-level")

@@ -1,7 +1,7 @@
 """Read, tail and follow a json-file log.
 
 `read_log` blocks, so run it in a worker thread. It reads only what `tail` or `since_ns` require.
-`follow_log` continues across rotations without loss or duplication (handover.py), until `stop` is
+`follow_log` continues across rotations without loss or duplication (follower_links.py), until `stop` is
 done and the file is drained. As in Docker, `tail` is applied before the stream and time filters.
 """
 
@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import Struct
 
 from sampan.linux.inotify import DirectoryWatch
-from sampan.logs.handover import FollowerLinks
+from sampan.logs.follower_links import FollowerLinks
 from sampan.logs.jsonfile import JsonLogParser, JsonLogRecord
 from sampan.logs.segments import Segment, close_all, open_segments
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from sampan.errors import Denied, InvalidArgument, NotFound
-from sampan.lib.labels import BACKUP_RESTORE_TEST
+from sampan.wire.extensions.labels import BACKUP_RESTORE_TEST
 
 BRIDGE = "bridge"
 HOST = "host"

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import UPDATE
 from sampan.oci.reference import parse_reference
+from sampan.wire.extensions.labels import UPDATE
 
 _PRERELEASE_MARKERS = ("dev", "alpha", "a", "beta", "b", "pre", "preview", "rc")  # in sort order
 _PRERELEASE_REGEX = rf"[-_.]?(?i:{'|'.join(_PRERELEASE_MARKERS)})(?:[-_.]?\d+)?(?=[-_]|$)"

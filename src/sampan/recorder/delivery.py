@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.needs import APPRISE
+from sampan.lib.dependencies import APPRISE
 from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
@@ -23,7 +23,7 @@ from sampan.lib.web.proxies import read_proxies
 from sampan.recorder import alert_formats
 from sampan.recorder.facts import sanitize_line
 from sampan.recorder.messages import PROBLEM, RESOLVED, QueuedMessage
-from sampan.wire.recorder.wording import EMAIL_URL_EXAMPLE
+from sampan.wire.recorder.formatting import EMAIL_URL_EXAMPLE
 
 SEND_TIMEOUT_S = 30.0
 _REJECTION_STATUSES = frozenset({400, 413, 415, 422})  # permanent rejections of the message

@@ -13,15 +13,15 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
-from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
 from sampan.linux.mountinfo import find_mount
 from sampan.recorder.facts import Problem, sanitize_line
 from sampan.recorder.settings import RecorderSettings
 from sampan.wire.recorder.commands import join_command
+from sampan.wire.recorder.formatting import format_bytes
 from sampan.wire.recorder.records import DiskView
-from sampan.wire.recorder.wording import format_bytes
 
 DATA_DISK = "the disk"  # the subject of the data root's file system
 WATCH_NAME = "disks"

@@ -10,8 +10,8 @@ from sampan.engine.containers import kinds
 from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding
 from sampan.wire.recorder.commands import join_command
+from sampan.wire.recorder.formatting import format_fact_sentence, format_rough_duration
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import format_fact_sentence, format_rough_duration
 
 # Normal lifecycle. `trial` is the exit of an update's new container, which the update evaluates.
 CREATED = "created"

@@ -20,22 +20,22 @@ from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent, EventNote
 from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
-from sampan.lib.labels import COMPOSE_PREFIX, PREFIX
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.recorder import trimming
 from sampan.recorder.alerts import is_message_key
-from sampan.recorder.facts import QUOTING_KINDS, Problem, drop_quote, find_subject
-from sampan.recorder.messages import QueuedMessage
-from sampan.recorder.narrator import (
+from sampan.recorder.event_translator import (
     EventTranslator,
     FactEntry,
     ImageVersion,
     RollbackCheck,
     read_image_version,
 )
+from sampan.recorder.facts import QUOTING_KINDS, Problem, drop_quote, find_subject
+from sampan.recorder.messages import QueuedMessage
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RecorderStore, Row, decode_row
+from sampan.wire.extensions.labels import COMPOSE_PREFIX, PREFIX
 from sampan.wire.recorder.records import RecordedFact, RunLine
 
 log = logging.getLogger(__name__)

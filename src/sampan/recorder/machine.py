@@ -15,8 +15,8 @@ from sampan.recorder import facts
 from sampan.recorder.facts import Problem
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RecorderStore
+from sampan.wire.recorder.formatting import format_bytes, format_rough_duration
 from sampan.wire.recorder.records import DiskView, MachineView, RecordedFact
-from sampan.wire.recorder.wording import format_bytes, format_rough_duration
 
 MACHINE_SUBJECT = "the machine"
 MEMORY_SUBJECT = "the memory"

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from sampan.lib.go.gotime import now_ns
 from sampan.recorder.facts import add_text, drop_quote, sanitize_line
+from sampan.wire.recorder.formatting import format_fact_sentence
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import format_fact_sentence
 
 PROBLEM = "problem"
 RESOLVED = "resolved"

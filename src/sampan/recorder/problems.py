@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.kinds import TASK
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
-from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.lib.units import NANOS
 from sampan.recorder import facts
+from sampan.recorder.event_translator import FactEntry
 from sampan.recorder.facts import ENDING_KINDS, Problem
-from sampan.recorder.narrator import FactEntry
 from sampan.recorder.settings import RecorderSettings
+from sampan.wire.extensions.labels import HEALTH_ON_FAILURE
+from sampan.wire.recorder.formatting import format_rough_duration
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import format_rough_duration
 
 REMINDER_INTERVAL_S = 86400
 _MAX_ANNOUNCED_FAILURES = 10

@@ -17,36 +17,36 @@ from msgspec.structs import replace
 
 from sampan.engine.causes import get_current_cause
 from sampan.engine.containers.io.logs import ContainerLogs
+from sampan.engine.containers.operation import ContainerOperation, OperationDependencies
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
-from sampan.engine.containers.verb import ContainerOperation, OperationDependencies
 from sampan.engine.events import ContainerRunExit, EventNote
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.changes import find_replacing_change
 from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import InvalidArgument, NotFound, Unavailable
-from sampan.lib.labels import DOMAIN
 from sampan.linux.cgroups import CgroupLayout
 from sampan.recorder import disks, facts
 from sampan.recorder.alerts import Alerts
+from sampan.recorder.event_translator import FactEntry
 from sampan.recorder.facts import find_subject
 from sampan.recorder.journal import RecorderJournal
 from sampan.recorder.load import LoadSampler
 from sampan.recorder.machine import MachineWatch
 from sampan.recorder.messages import make_notice
-from sampan.recorder.narrator import FactEntry
 from sampan.recorder.problems import Problems
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RecorderStore
 from sampan.recorder.swarm.watch import SwarmWatch
 from sampan.recorder.watching import Watches
 from sampan.runtime.task_spec import ExitStatus
+from sampan.wire.extensions.labels import DOMAIN
 from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
 
 if TYPE_CHECKING:
     from sampan.recorder.sites.watch import SiteWatch
-    from sampan.recorder.story import Timelines
+    from sampan.recorder.timeline import Timelines
 
 log = logging.getLogger(__name__)
 
@@ -342,7 +342,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         return change is not None and change.Command == "rollback"
 
     def open_timelines(self) -> "Timelines":
-        from sampan.recorder.story import Timelines  # loaded on first use
+        from sampan.recorder.timeline import Timelines  # loaded on first use
 
         return Timelines(
             self.journal.store,

@@ -22,7 +22,8 @@ from sampan.recorder.facts import add_text, make_command, sanitize_line
 from sampan.recorder.machine import describe_machine
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.store import RETENTION_BY_STEP_S
-from sampan.recorder.story import DAY_S, Timelines
+from sampan.recorder.timeline import DAY_S, Timelines
+from sampan.wire.recorder.formatting import format_rough_duration
 from sampan.wire.recorder.records import (
     Advice,
     EngineStatus,
@@ -31,7 +32,6 @@ from sampan.wire.recorder.records import (
     LoadSeries,
     RecordedFact,
 )
-from sampan.wire.recorder.wording import format_rough_duration
 
 log = logging.getLogger(__name__)
 

@@ -28,7 +28,7 @@ import msgspec
 
 from sampan.errors import Unavailable
 from sampan.lib.log import fields
-from sampan.lib.sqlitespare import reserve_wal
+from sampan.lib.sqlite_reserve import reserve_wal
 
 log = logging.getLogger(__name__)
 

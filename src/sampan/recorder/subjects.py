@@ -7,8 +7,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.domains.routes import list_routes
 from sampan.engine.domains.targets import list_domains, list_shown_ports
 from sampan.errors import Unavailable
+from sampan.recorder.event_translator import read_image_version
 from sampan.recorder.facts import find_subject
-from sampan.recorder.narrator import read_image_version
 from sampan.recorder.recorder import Recorder
 from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
 

@@ -7,8 +7,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.domains.targets import list_domains
 from sampan.recorder import facts
 from sampan.recorder.store import RETENTION_BY_STEP_S, RecorderStore
+from sampan.wire.recorder.formatting import format_local_time
 from sampan.wire.recorder.records import RecordedFact, RequestPoint, RequestSeries, RequestTotals
-from sampan.wire.recorder.wording import format_local_time
 
 _HOUR_S = 3600
 _SELECT_POINTS = """SELECT ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(count), sum(errors),

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from itertools import accumulate
 from sqlite3 import Connection
 
-from sampan.lib.sqlitespare import PAGE_BYTES, RESERVED_BYTES
+from sampan.lib.sqlite_reserve import PAGE_BYTES, RESERVED_BYTES
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RETENTION_BY_STEP_S, RecorderStore
 

@@ -12,8 +12,8 @@ from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.recorder import facts
+from sampan.recorder.event_translator import FactEntry
 from sampan.recorder.facts import Problem, find_subject, sanitize_line
-from sampan.recorder.narrator import FactEntry
 from sampan.wire.recorder.records import RecordedFact
 
 log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.manifest import Index, encode
 from sampan.registry.client import Repository, is_missing
 from sampan.registry.failures import ErrorResponse
-from sampan.registry.pages import read_pages
+from sampan.registry.pagination import read_pages
 from sampan.registry.resolver import fetch_manifest
 
 

@@ -24,7 +24,7 @@ from sampan.oci.reference import DEFAULT_DOMAIN, Reference
 from sampan.registry.client import MIRROR_ERRORS, PULL_ACTIONS, Repository, is_missing
 from sampan.registry.failures import ErrorResponse, Unreachable
 from sampan.registry.keychain import Credentials
-from sampan.registry.pages import list_tags
+from sampan.registry.pagination import list_tags
 from sampan.registry.transport import read_limited
 
 MAX_MANIFEST_BYTES = 4 << 20  # registries commonly refuse larger ones

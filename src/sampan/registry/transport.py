@@ -25,7 +25,6 @@ from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import AS_STORED, open_session, read_chunks
 from sampan.lib.web.download import MAX_REDIRECTS, REDIRECT_STATUSES, is_same_origin, parse_url
 from sampan.lib.web.proxies import split_port
-from sampan.registry.agent import format_user_agent
 from sampan.registry.failures import ErrorItem, ErrorResponse, make_unreachable
 from sampan.registry.settings import (
     LOOPBACK_NETWORKS,
@@ -33,6 +32,7 @@ from sampan.registry.settings import (
     is_in_networks,
     is_insecure,
 )
+from sampan.registry.user_agent import format_user_agent
 
 CONNECT_TIMEOUT_S = 30.0
 READ_TIMEOUT_S = 60.0  # read timeout within a response, and the default before it

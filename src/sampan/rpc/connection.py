@@ -33,8 +33,8 @@ from h2.settings import SettingCodes
 
 from sampan.errors import Cancelled, Internal, SampanError
 from sampan.rpc.calls import Metadata, SessionLost, make_status
+from sampan.rpc.data_fast_path import DataFrameSplitter, FlowControlExceeded
 from sampan.rpc.framing import Headers, make_trailers
-from sampan.rpc.inflow import DataFrameSplitter, FlowControlExceeded
 from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit.common import Code, Status
 

@@ -1,6 +1,6 @@
 """Check that this host can run the programs of an image for another platform."""
 
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.linux.binfmt import is_emulated
 from sampan.oci.platform import Platform, host_platform, is_compatible
 
@@ -11,7 +11,7 @@ def explain_unrunnable(platform: Platform) -> str:
         return ""
     if is_emulated(platform.architecture):
         return ""
-    package = needs.EMULATORS.name
+    package = dependencies.EMULATORS.name
     return (
         f"programs for {platform} don't run on this machine: it needs {package} for them "
         "(`sampan setup --install --all`)"

@@ -20,7 +20,7 @@ from itertools import takewhile
 from pathlib import Path
 
 from sampan.errors import Unsupported
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.linux import libc, mounts, namespaces
 from sampan.linux.cgroups import ROOT, CgroupLayout, CgroupVersion
 from sampan.linux.idmap import IdRange
@@ -110,7 +110,7 @@ def _render_mapping(program: str, ranges: tuple[IdRange, ...]) -> str:
     """Return the command that gives this process's namespace the ranges."""
     path = shutil.which(program)
     if path is None:
-        raise Unsupported(f"a rootless engine needs {program}", hint=needs.UIDMAP.hint())
+        raise Unsupported(f"a rootless engine needs {program}", hint=dependencies.UIDMAP.hint())
     numbers = [number for span in ranges for number in (span.inside, span.outside, span.count)]
     return shlex.join(map(str, [path, os.getpid(), *numbers]))
 

@@ -20,7 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.linux import scopes
@@ -59,15 +59,15 @@ class Runtimes:
         """
         available = {
             name: OciRuntime(name, path)
-            for name in needs.RUNTIME.programs  # the first is preferred
-            if (path := needs.find_program(name)) is not None
+            for name in dependencies.RUNTIME.programs  # the first is preferred
+            if (path := dependencies.find_program(name)) is not None
         }
         runtimes = {
             **available,
             **{name: _resolve_path(runtime) for name, runtime in configured.items()},
         }
         if not runtimes:
-            raise Unavailable("no OCI runtime found", hint=needs.RUNTIME.hint())
+            raise Unavailable("no OCI runtime found", hint=dependencies.RUNTIME.hint())
         preferred = next(iter(runtimes.values()))
         runc = runtimes.get("runc", preferred)
         aliases = {"crun": preferred, "runc": preferred, **dict.fromkeys(CONTAINERD_NAMES, runc)}

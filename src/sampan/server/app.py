@@ -26,16 +26,16 @@ from aiohttp.streams import StreamReader
 from sampan.engine.causes import caused_by_client
 from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import SampanError, Unavailable
-from sampan.lib import features
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.spans import span
-from sampan.registry.agent import use_client_agent
+from sampan.registry.user_agent import use_client_agent
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
 from sampan.server.connection import ClientConnection, HangupWatcher, NoResponse
 from sampan.server.errors import PageNotFound, convert_error, find_status, make_error_response
 from sampan.server.restricted.levels import restrict
 from sampan.server.routes import EngineRoute, RouteTable
 from sampan.server.tls import TlsLink
+from sampan.wire.extensions import features
 from sampan.wire.versions import MAX_API_VERSION, REPORTED_VERSION, split_path
 
 log = logging.getLogger(__name__)

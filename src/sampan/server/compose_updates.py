@@ -14,13 +14,13 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates, is_rolling_requested
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
-from sampan.server.old_creation import adapt_request
+from sampan.server.legacy_create import adapt_request
 from sampan.server.routes import EngineRoute, Handler, json_route
 from sampan.wire.container_views import ContainerSummary
 from sampan.wire.containers import CreateRequest
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.versions import ApiVersion
 
 # Requests updates explicitly, so its recreations are intended.

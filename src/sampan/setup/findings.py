@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from sampan.lib.needs import HostDependency
+from sampan.lib.dependencies import HostDependency
 
 
 class FindingStatus(StrEnum):

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.linux.cgroups import CgroupLayout
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.privileges import NESTING_HINT, read_privileges
-from sampan.setup import account, cgroups, kernel, machine, neighbours, programs
+from sampan.setup import account, cgroups, coexistence, kernel, machine, programs
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run
 
 
@@ -30,7 +30,7 @@ def inspect_host(locations: EngineLocations, package_manager: str) -> list[Findi
     """Check this host. `package_manager` selects the install commands in the remedies."""
     layout = CgroupLayout.detect()
     # Controllers that are still on cgroup v2 block crun until the engine has moved them.
-    runtime = "" if layout.list_unified_controllers() else needs.RUNTIME.find()
+    runtime = "" if layout.list_unified_controllers() else dependencies.RUNTIME.find()
     probe_errors = (
         {}
         if os.geteuid()
@@ -42,23 +42,23 @@ def inspect_host(locations: EngineLocations, package_manager: str) -> list[Findi
         *cgroups.check_cgroups(layout),
         *programs.check_programs(package_manager),
         *_check_container_and_disk(locations.data_root, runtime, probe_errors),
-        *neighbours.check_coexistence(locations.address, locations.bridge),
+        *coexistence.check_coexistence(locations.address, locations.bridge),
     ]
 
 
 def inspect_rootless(data_root: Path, package_manager: str) -> list[Finding]:
     """Check this machine and this unprivileged account for a rootless engine."""
-    dependencies = (
-        needs.RUNTIME,
-        needs.NFTABLES,
-        needs.SECCOMP,
-        needs.INIT,
-        *needs.ROOTLESS_DEPENDENCIES,
+    required = (
+        dependencies.RUNTIME,
+        dependencies.NFTABLES,
+        dependencies.SECCOMP,
+        dependencies.INIT,
+        *dependencies.ROOTLESS_DEPENDENCIES,
     )
-    findings = [*programs.check_programs(package_manager, dependencies), *account.check_account()]
+    findings = [*programs.check_programs(package_manager, required), *account.check_account()]
     if not can_engine_run(findings):
         return findings
-    runtime = needs.RUNTIME.find()
+    runtime = dependencies.RUNTIME.find()
     probe_errors = kernel.run_probe(machine.find_existing_directory(data_root), runtime)
     return [
         *findings,

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from sampan.linux.sysctl import read_sysctl
 from sampan.runtime.spec import apparmor
-from sampan.runtime.spec.facts import parse_capabilities
+from sampan.runtime.spec.host_limits import parse_capabilities
 from sampan.setup.findings import Finding, FindingStatus
 
 _GIB = 1 << 30

@@ -7,9 +7,9 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from sampan.lib import needs
+from sampan.lib import dependencies
+from sampan.lib.dependencies import HostDependency
 from sampan.lib.files.linkage import is_static
-from sampan.lib.needs import HostDependency
 from sampan.setup.findings import Finding, FindingStatus, get_absence_status
 
 _VERSION_TIMEOUT_S = 10.0
@@ -51,15 +51,15 @@ def is_too_old(program: str, version: str) -> bool:
 
 
 def check_programs(
-    package_manager: str, dependencies: Sequence[HostDependency] = needs.DEPENDENCIES
+    package_manager: str, required: Sequence[HostDependency] = dependencies.DEPENDENCIES
 ) -> list[Finding]:
     """Check the needed programs and libraries; `package_manager` selects the install command."""
-    return [_check_program(need, package_manager) for need in dependencies]
+    return [_check_program(need, package_manager) for need in required]
 
 
 def _check_program(need: HostDependency, package_manager: str) -> Finding:
     is_installed, observed = find_installed(need)
-    command = needs.make_install_command([need], package_manager)
+    command = dependencies.make_install_command([need], package_manager)
     return Finding(
         name=need.name,
         status=FindingStatus.OK if is_installed else get_absence_status(required=need.required),
@@ -73,7 +73,7 @@ def _check_program(need: HostDependency, package_manager: str) -> Finding:
 
 def find_installed(need: HostDependency) -> tuple[bool, str]:
     """Return whether a usable version is installed, and a description of what was found."""
-    if need is needs.CERTIFICATES:
+    if need is dependencies.CERTIFICATES:
         count = ssl.create_default_context().cert_store_stats()["x509_ca"]
         return count > 0, f"{count} CAs" if count else "none trusted"
     if need.library:
@@ -85,11 +85,11 @@ def find_installed(need: HostDependency) -> tuple[bool, str]:
     path = need.find()
     if not path:
         return False, "not installed"
-    if need is needs.BUSYBOX and not is_static(Path(path)):
+    if need is dependencies.BUSYBOX and not is_static(Path(path)):
         return False, "not statically linked"
     program = path.rpartition("/")[2]
     # Few of these print one.
-    version = "" if need in needs.ROOTLESS_DEPENDENCIES else _read_version(path)
+    version = "" if need in dependencies.ROOTLESS_DEPENDENCIES else _read_version(path)
     if is_too_old(program, version):
         minimum = ".".join(map(str, MIN_VERSIONS[program]))
         return False, f"{program} {version}, older than {minimum}"

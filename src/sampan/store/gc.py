@@ -26,7 +26,7 @@ from sampan.store.removal import remove_tree
 from sampan.store.snapshots import Snapshot
 from sampan.store.storage import StoreUser
 
-# Snapshots in one commit: it must fit into the log's reserve (lib/sqlitespare.py).
+# Snapshots in one commit: it must fit into the log's reserve (lib/sqlite_reserve.py).
 _UNLINK_BATCH_SIZE = 32
 _DELETE_THREADS = 4  # for deleting files; each thread waits for the file system's journal
 

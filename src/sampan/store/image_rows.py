@@ -17,7 +17,7 @@ from sampan.oci.digest import Digest, compute_chain_ids
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
-from sampan.store.image_clearing import (
+from sampan.store.image_batch_removal import (
     NAMES_QUERY,
     RELEASE_QUERY,
     RemovalResult,

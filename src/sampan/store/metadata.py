@@ -6,7 +6,7 @@ sync, because the later sync covers both. Writers wait for each other, so keep t
 and free of other I/O. Readers see committed data and do not wait for syncs. All methods are
 thread-safe.
 
-Stopping and removing objects still works on a full disk: see lib/sqlitespare.py.
+Stopping and removing objects still works on a full disk: see lib/sqlite_reserve.py.
 
 `Documents` is a table of opaque bodies for the owners of records (containers, networks, volumes).
 """
@@ -23,7 +23,7 @@ from threading import Lock
 from typing import Any, cast
 
 from sampan.errors import Internal, NotFound
-from sampan.lib.sqlitespare import CHECKPOINT_PAGES, ensure_spare_pages, reserve_wal
+from sampan.lib.sqlite_reserve import CHECKPOINT_PAGES, ensure_spare_pages, reserve_wal
 from sampan.store import schema
 from sampan.store.trees.members import NoSpace
 

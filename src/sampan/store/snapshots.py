@@ -37,7 +37,7 @@ from sampan.linux.privileges import read_privileges
 from sampan.linux.sync import EarlySync, sync_file_system
 from sampan.oci.digest import ChainId
 from sampan.store.metadata import Database
-from sampan.store.overlay_trial import OverlayUnsupported, probe_overlay, unmount_stale_probe
+from sampan.store.overlay_probe import OverlayUnsupported, probe_overlay, unmount_stale_probe
 from sampan.store.removal import remove_tree
 from sampan.store.snapshot_rows import (
     Row,

@@ -12,14 +12,14 @@ from posixpath import normpath
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib import labels as table
 from sampan.lib.cron import CronSchedule, parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import read_labels
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
 from sampan.lib.units import NANOS
 from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
+from sampan.wire.extensions import labels as table
+from sampan.wire.extensions.labels import read_labels
 from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec
 
 SCHEDULE = "org.sampan.schedule"

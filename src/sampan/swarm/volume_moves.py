@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
 from sampan.swarm.agent.templates import TEMPLATE_MARKER, TemplateExpander
-from sampan.swarm.control.refusals import RpcInvalidArgument
+from sampan.swarm.control.rpc_errors import RpcInvalidArgument
 from sampan.swarm.model import Node, Task, Volume
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.tables import Tables, get_slot_key

@@ -24,7 +24,6 @@ from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import sort_for_create
 from sampan.errors import Conflict
 from sampan.lib.go.gotime import parse_ns
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.trees.tree_copy import Progress, TreeCopy, make_owner_translation
 from sampan.takeover import layers
@@ -47,6 +46,7 @@ from sampan.takeover.inventory import (
 )
 from sampan.takeover.journal import JournalFile, MigrationDiskFull, is_disk_full
 from sampan.wire import codec
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.networks import NetworkView
 from sampan.wire.volumes import VolumeView
 

@@ -32,7 +32,7 @@ from sampan.linux import libc
 from sampan.store.trees.decompress import open_decompressed
 from sampan.store.trees.diff import write_path
 from sampan.store.trees.extractor import Extractor, split_clean
-from sampan.volumes.folders import compute_tree_signature, remove_directory
+from sampan.volumes.directories import compute_tree_signature, remove_directory
 from sampan.volumes.model import LocalVolume
 
 BEFORE_ROLLBACK = "before-rollback"

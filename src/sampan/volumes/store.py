@@ -43,8 +43,8 @@ from sampan.lib.log import fields
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.removal import remove_tree
+from sampan.volumes.directories import remove_directory
 from sampan.volumes.drivers import DRIVERS, NoSuchDriver, check_options
-from sampan.volumes.folders import remove_directory
 from sampan.volumes.model import ANONYMOUS_LABEL, LocalVolume, NoSuchVolume, check_name
 from sampan.volumes.mounter import VolumeMounter
 

@@ -16,7 +16,7 @@ from typing import Annotated, Any, ClassVar, TypeVar, Union, get_args, get_origi
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.wire.jsonfaults import TRAILING_DATA_CONTEXT, find_syntax_error, format_type_error
+from sampan.wire.json_errors import TRAILING_DATA_CONTEXT, find_syntax_error, format_type_error
 
 T = TypeVar("T")
 

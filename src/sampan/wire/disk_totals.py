@@ -7,7 +7,7 @@ entries of running builds. The size of the others is reclaimable.
 from collections.abc import Iterable
 from typing import Any
 
-from sampan.wire.recent import PlainJson
+from sampan.wire.newer_versions import PlainJson
 
 _ACTIVE_STATES = frozenset({"running", "paused", "restarting"})
 

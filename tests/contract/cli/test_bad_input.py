@@ -7,8 +7,8 @@ from contextlib import suppress
 import pytest
 
 from integration.forks import SAMPAN
+from sampan.cli.command_table import list_summaries
 from sampan.cli.main import load_command
-from sampan.cli.verbs import list_summaries
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flags
 

@@ -94,7 +94,7 @@ class Shop:
                 children += (path / "children").read_text().split()
         for pid in children:
             with suppress(OSError):
-                if b"sampan.backup.job" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                if b"sampan.backup_worker.job" in Path(f"/proc/{pid}/cmdline").read_bytes():
                     return int(pid)
         raise AssertionError("no job runs")
 

@@ -11,16 +11,16 @@ import pytest
 
 from acceptance.public import needs_conda
 from integration.backup.scenes import KEY, describe_files, make_repository, write_files
-from sampan.backup.layers import list_files
-from sampan.backup.model import SavedGroup, SavedTree
-from sampan.backup.output import StepCounter
-from sampan.backup.restic import Restic
-from sampan.backup.saving import changes, reading
-from sampan.backup.saving.changes import FirstScan
-from sampan.backup.saving.pausing import WriterPause
-from sampan.backup.scanning import rescan, scan_tree
-from sampan.backup.session import BackupSession
-from sampan.backup.staging import fetch_trees
+from sampan.backup_worker.layers import list_files
+from sampan.backup_worker.model import SavedGroup, SavedTree
+from sampan.backup_worker.output import StepCounter
+from sampan.backup_worker.restic import Restic
+from sampan.backup_worker.saving import changes, reading
+from sampan.backup_worker.saving.changes import FirstScan
+from sampan.backup_worker.saving.pausing import WriterPause
+from sampan.backup_worker.scanning import rescan, scan_tree
+from sampan.backup_worker.session import BackupSession
+from sampan.backup_worker.staging import fetch_trees
 from sampan.engine.backups.model import BackupSettings
 from support.programs import CONDA
 

@@ -4,7 +4,7 @@ import os
 import subprocess
 import sys
 
-from sampan.backup.saving.pausing import touch_mapped_files
+from sampan.backup_worker.saving.pausing import touch_mapped_files
 
 MAP = "import mmap; f = open('mapped', 'r+b'); m = mmap.mmap(f.fileno(), 0); print(); input()"
 

@@ -11,7 +11,7 @@ import pytest
 
 from acceptance.public import needs_conda
 from integration.backup.scenes import KEY, make_repository
-from sampan.backup import restic
+from sampan.backup_worker import restic
 from sampan.engine.backups.model import BackupSettings
 from sampan.errors import Unavailable
 from support.programs import CONDA, write_script

@@ -6,7 +6,7 @@ from integration.build.driver import connected
 from sampan.client.buildkit.session import SessionResources, SessionServices
 from sampan.rpc.calls import call_unary
 from sampan.rpc.connection import GrpcConnection
-from sampan.rpc.nested import GrpcTunnel
+from sampan.rpc.tunnels import GrpcTunnel
 from sampan.wire.buildkit.control import Exporter, SolveRequest, SolveResponse
 from sampan.wire.buildkit.protobuf import decode, encode
 

@@ -11,7 +11,7 @@ from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.audit import entries
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
-from sampan.hub.retention import rules, tidier
+from sampan.hub.retention import enforcement, rules
 from sampan.hub.retention.retention import RetentionRule
 from sampan.hub.tables import SCHEMA_PARTS
 from sampan.lib.concurrency.workers import Workers
@@ -59,7 +59,7 @@ def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, command, monkeypatc
     hub.push_image("old", b"2")
     hub.push_image("new", b"3")
     push = threading.Thread(target=hub.push_image, args=("old", b"4"))
-    look = tidier.preview
+    look = enforcement.preview
 
     def look_slowly(*arguments):
         result = look(*arguments)
@@ -68,9 +68,9 @@ def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, command, monkeypatc
             push.join(0.5)
         return result
 
-    monkeypatch.setattr(tidier, "preview", look_slowly)
+    monkeypatch.setattr(enforcement, "preview", look_slowly)
     hub.write(rules.set_namespace_retention, "team", RetentionRule(newest=1))
-    tidier.RetentionEnforcer(command, DefaultQuotas()).apply()
+    enforcement.RetentionEnforcer(command, DefaultQuotas()).apply()
     push.join()
     assert hub.get("/v2/team/app/manifests/old").status == 200
 

@@ -6,8 +6,8 @@ import pytest
 
 from integration.network.arena import DROPPED_S, UDP
 from sampan.errors import Denied
-from sampan.lib.labels import BACKUP_RESTORE_TEST
 from sampan.network.model import OPTION_GATEWAY_MODES
+from sampan.wire.extensions.labels import BACKUP_RESTORE_TEST
 
 pytestmark = pytest.mark.anyio
 

@@ -20,7 +20,7 @@ from sampan.engine.images.remote.url_archive import RemoteArchives
 from sampan.errors import SampanError
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.outgoing import WebhookSender
-from sampan.hub.company import oidc
+from sampan.hub.sso import oidc
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.tls import make_client_context
 from sampan.lib.web.proxies import read_proxies

@@ -14,7 +14,7 @@ import pytest
 
 from integration.harness import eventually
 from sampan.linux.cgroups import CgroupLayout, mount_missing_controllers
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.seccomp import load_default_profile, resolve_profile
 from sampan.runtime.spec.spec_builder import (
     SpecInput,

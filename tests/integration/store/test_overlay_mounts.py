@@ -10,7 +10,7 @@ import pytest
 from sampan.linux.mounts import list_mounts_below, mount_all, unmount
 from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.store.metadata import Database
-from sampan.store.overlay_trial import OverlayUnsupported
+from sampan.store.overlay_probe import OverlayUnsupported
 from sampan.store.snapshots import Snapshotter, StagedLayer
 from sampan.store.trees.apply import extract
 from sampan.store.trees.diff import list_changes, write_layer

@@ -18,9 +18,9 @@ from sampan.swarm.model import Config, generate_id
 from sampan.swarm.node import join as swarm_joining
 from sampan.swarm.node import manager as swarm_manager
 from sampan.swarm.node import member as swarm_member
-from sampan.swarm.node.duties import ManagerServices, RoleFactories
 from sampan.swarm.node.identity import PEER_PORT_OFFSET
 from sampan.swarm.node.node import SwarmNode
+from sampan.swarm.node.role_factories import ManagerServices, RoleFactories
 from sampan.swarm.store.interface import Create, NoQuorum, update_node
 from sampan.swarm.tokens import JoinToken, compute_ca_digest
 from sampan.wire.swarm import ConfigSpec

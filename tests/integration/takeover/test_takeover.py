@@ -12,8 +12,8 @@ from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.takeover.inventory import read_inventory
 from sampan.takeover.journal import JournalFile, TakeOverStage
-from sampan.takeover.moving_back import DockerNotStarted, DockerStillRunning, ReverseMigration
-from sampan.takeover.moving_in import DockerMigration, find_conflicts, select_unmigrated
+from sampan.takeover.migrate import DockerMigration, find_conflicts, select_unmigrated
+from sampan.takeover.migrate_back import DockerNotStarted, DockerStillRunning, ReverseMigration
 
 LIVES = ("--stop-signal", "KILL", BUSYBOX, "sleep", "1000")
 OWN = frozenset({"Id", "NetworkID", "EndpointID", "MacAddress", "DNSNames", "SandboxID"})

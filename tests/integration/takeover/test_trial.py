@@ -5,7 +5,7 @@ import json
 import pytest
 
 from integration.harness import SAMPAN
-from sampan.takeover.trial import PreflightFailed, run_preflight
+from sampan.takeover.preflight import PreflightFailed, run_preflight
 
 BROKEN = {"runtimes": {"broken": {"path": "/bin/false"}}, "default-runtime": "broken"}
 

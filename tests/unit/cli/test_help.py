@@ -4,9 +4,9 @@ import re
 
 import pytest
 
+from sampan.cli.command_table import ALIASES, GROUPS, list_rows, map_names_to_rows
 from sampan.cli.commands.compose import main as compose
 from sampan.cli.main import main
-from sampan.cli.verbs import ALIASES, GROUPS, list_rows, map_names_to_rows
 
 HUB_VERBS = {
     "user": ("add", "passwd", "list", "remove", "quota"),

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from sampan.cli.command_table import ALIASES, GROUPS, map_names_to_rows, read_row
 from sampan.cli.main import load_command
-from sampan.cli.verbs import ALIASES, GROUPS, map_names_to_rows, read_row
 
 HEAVY = (
     "re", "json", "typing", "enum", "dataclasses", "socket", "asyncio", "msgspec", "argparse",

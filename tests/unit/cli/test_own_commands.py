@@ -9,9 +9,9 @@ import time
 import pytest
 
 from sampan.cli.commands import jobs
-from sampan.cli.completion import own_sources
-from sampan.lib.features import FEATURES, HEADER
+from sampan.cli.completion import sampan_sources
 from sampan.lib.text.flags import parse
+from sampan.wire.extensions.features import FEATURES, HEADER
 
 CREATED = "2026-12-22T03:00:07Z"
 BACKUP = {"ID": "0241f5c8", "Created": CREATED, "Engine": "e", "Test": "passed"}
@@ -199,7 +199,7 @@ def test_a_silent_repository_does_not_hold_the_shell(sampan, engine):
     engine.answers.clear()
     engine.on("POST", "/backups/list", hijack=stay_silent)
     assert sampan("__complete", "restore", "--backup", "") == (0, ":none\n", "")
-    assert 0 < timers[0] <= own_sources.REPOSITORY_TIMEOUT_S
+    assert 0 < timers[0] <= sampan_sources.REPOSITORY_TIMEOUT_S
 
 
 def test_the_first_page_begins_with_everyday_commands(sampan):

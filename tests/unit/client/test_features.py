@@ -2,8 +2,8 @@
 
 import pytest
 
-from sampan.lib import features
 from sampan.server.app import BASE_HEADERS
+from sampan.wire.extensions import features
 
 
 def test_the_engine_lists_all_features():

@@ -5,11 +5,11 @@ from sampan.compose.load.shellwords import split
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 from sampan.errors import InvalidArgument
-from sampan.lib.portspec import BadPort
+from sampan.wire.portspec import BadPort
 
 
 def test_ports_become_long_ones():
-    """The grammar is that of `-p`: see tests/unit/lib/test_portspec.py."""
+    """The grammar is that of `-p`: see tests/unit/wire/test_portspec.py."""
     port = {"mode": "ingress", "target": 80, "protocol": "tcp"}
     assert parse_ports("80-81") == [port, port | {"target": 81}]
     outside = {"host_ip": "::1", "published": "8000-8010", "protocol": "udp"}

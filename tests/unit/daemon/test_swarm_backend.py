@@ -71,7 +71,7 @@ async def test_new_modules_aren_t_loaded_into_an_old_daemon(seat, made, monkeypa
 
 def test_the_engine_is_loaded_without_a_swarm():
     asked = (
-        "import sampan.daemon.main, sampan.daemon.late_parts, sys\n"
+        "import sampan.daemon.main, sampan.daemon.lazy_wiring, sys\n"
         "print([name for name in sys.modules if name.startswith('sampan.swarm')])"
     )
     done = subprocess.run([sys.executable, "-c", asked], capture_output=True, text=True, check=True)

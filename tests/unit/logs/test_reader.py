@@ -7,7 +7,7 @@ import pytest
 
 from sampan.lib.go.gotime import format_ns
 from sampan.logs import reader
-from sampan.logs.handover import FollowerLinks
+from sampan.logs.follower_links import FollowerLinks
 from sampan.logs.reader import follow_log
 from sampan.runtime.monitor import rotation
 from sampan.runtime.monitor.logfile import LogFile

@@ -3,8 +3,8 @@
 import pytest
 
 from sampan.errors import InvalidArgument
+from sampan.recorder.event_translator import FactEntry
 from sampan.recorder.names import NothingRecorded, resolve_subject
-from sampan.recorder.narrator import FactEntry
 from sampan.wire.recorder.records import RecordedFact
 from unit.recorder.recorders import open_recorder
 

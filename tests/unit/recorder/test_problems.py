@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import RunState
 from sampan.errors import InvalidArgument
-from sampan.recorder.narrator import FactEntry
+from sampan.recorder.event_translator import FactEntry
 from sampan.recorder.problems import Problems
 from sampan.recorder.settings import parse_recorder_settings
-from sampan.recorder.story import choose_headline
+from sampan.recorder.timeline import choose_headline
 from sampan.wire.recorder.records import RecordedFact
 from unit.engine.containers.samples import container
 

@@ -7,7 +7,7 @@ import pytest
 
 from sampan.engine.sites.checks import CheckedRoute, SiteProbeResult
 from sampan.recorder.settings import parse_recorder_settings
-from sampan.recorder.sites import judge, replicas
+from sampan.recorder.sites import checker, replicas
 from sampan.recorder.sites.requests import RequestTally
 from sampan.recorder.sites.verdicts import HEALTHY, STOPPED, Outage, SiteState, make_failure
 
@@ -30,12 +30,12 @@ class Site:
             for name in statuses
         ]
         self.turns = itertools.cycle(statuses)
-        self.judge = judge.SiteChecker(
+        self.judge = checker.SiteChecker(
             settings=SETTINGS, workers=None, was_healthy=False, fails_visitors=False
         )
-        monkeypatch.setattr(judge, "time", SimpleNamespace(monotonic=lambda: self.now_s))
-        monkeypatch.setattr(judge, "probe_proxy", self.ask_proxy)
-        monkeypatch.setattr(judge, "probe_container", self.ask_container)
+        monkeypatch.setattr(checker, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        monkeypatch.setattr(checker, "probe_proxy", self.ask_proxy)
+        monkeypatch.setattr(checker, "probe_container", self.ask_container)
         monkeypatch.setattr(replicas, "probe_container", self.ask_container)
         monkeypatch.setattr(replicas, "list_checked_routes", lambda _: [self.route])
 
@@ -85,7 +85,7 @@ async def test_seldom_errors_count_if_they_last_and_nobody_is_served(monkeypatch
 async def test_the_certificate_of_a_site_that_does_not_run_is_read_again(monkeypatch):
     site = Site(monkeypatch, {"web-1": 200})
     site.judge.proxy_response = SiteProbeResult(200, certificate=b"since renewed")
-    monkeypatch.setattr(judge.verdicts, "evaluate_containers", lambda _: STOPPED)
+    monkeypatch.setattr(checker.verdicts, "evaluate_containers", lambda _: STOPPED)
     site.now_s += SETTINGS.calm_s
     assert await site.look(NOBODY) is STOPPED
     assert site.judge.proxy_response.certificate != b"since renewed"
@@ -104,8 +104,8 @@ async def test_beyond_the_budget_only_a_failure_or_five_minutes_lead_through_cad
         site.now_s += 30
         return await site.judge.poll(site.route, site.members, NOBODY, is_suspect=False)
 
-    monkeypatch.setattr(judge, "probe_proxy", ask_proxy)
-    monkeypatch.setattr(judge, "probe_upstream", site.ask_container)
+    monkeypatch.setattr(checker, "probe_proxy", ask_proxy)
+    monkeypatch.setattr(checker, "probe_upstream", site.ask_container)
     assert [await look() for _ in range(12)] == [HEALTHY] * 12
     site.statuses["web-1"] = 500
     assert await look() == make_failure("GET / answers with status 500")

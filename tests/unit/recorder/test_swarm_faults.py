@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from sampan.cli.commands.recorder.status import _format_timeline
-from sampan.recorder.narrator import EventTranslator, FactEntry
+from sampan.recorder.event_translator import EventTranslator, FactEntry
 from sampan.recorder.problems import Problems
 from sampan.recorder.settings import parse_recorder_settings
 from sampan.wire.recorder.records import RecordedFact

@@ -4,9 +4,9 @@ import asyncio
 
 from aiohttp import web
 
-from sampan.registry.agent import ENGINE_AGENT, format_user_agent, use_client_agent
 from sampan.registry.keychain import Credentials
-from sampan.registry.pages import read_pages
+from sampan.registry.pagination import read_pages
+from sampan.registry.user_agent import ENGINE_AGENT, format_user_agent, use_client_agent
 from unit.registry.registry_double import always, ask_for_token
 
 

@@ -12,7 +12,7 @@ from sampan.server.routers.swarm import make_swarm_routes
 from sampan.server.routers.swarm_files import make_swarm_file_routes
 from sampan.server.routers.unsupported import make_unsupported_routes
 from sampan.server.routes import EngineRoute, RouteTable
-from sampan.swarm.node.refusals import NotInSwarm, NotManager
+from sampan.swarm.node.membership_errors import NotInSwarm, NotManager
 from sampan.wire.versions import ApiVersion
 
 

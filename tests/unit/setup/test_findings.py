@@ -1,4 +1,4 @@
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
 
 
@@ -12,6 +12,6 @@ def test_an_engine_runs_where_nothing_needed_lacks():
 
 
 def test_needs_are_those_of_the_statuses_asked_for():
-    findings = [finding("missing", needs.RUNTIME), finding("optional", needs.GIT)]
-    assert list_needs([*findings, finding("missing")], "missing") == [needs.RUNTIME]
-    assert list_needs(findings, "missing", "optional") == [needs.RUNTIME, needs.GIT]
+    findings = [finding("missing", dependencies.RUNTIME), finding("optional", dependencies.GIT)]
+    assert list_needs([*findings, finding("missing")], "missing") == [dependencies.RUNTIME]
+    assert list_needs(findings, "missing", "optional") == [dependencies.RUNTIME, dependencies.GIT]

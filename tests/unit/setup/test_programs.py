@@ -1,7 +1,7 @@
 import pytest
 
-from sampan.lib import needs
-from sampan.lib.needs import HostDependency
+from sampan.lib import dependencies
+from sampan.lib.dependencies import HostDependency
 from sampan.setup import programs
 from sampan.setup.findings import FindingStatus
 from support.programs import write_script
@@ -38,7 +38,7 @@ def test_what_is_missing_says_how_to_get_it(folder):
     assert results["crun"].status is FindingStatus.MISSING
     assert results["crun"].remedy == "apt-get install -y --no-install-recommends crun"
     assert results["etcd"].status is FindingStatus.OPTIONAL
-    assert results["etcd"].need is needs.ETCD
+    assert results["etcd"].need is dependencies.ETCD
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from sampan.errors import NotFound, Unsupported
-from sampan.lib.sqlitespare import RESERVED_BYTES
+from sampan.lib.sqlite_reserve import RESERVED_BYTES
 from sampan.store.metadata import Database, Documents
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from sampan.errors import AlreadyExists, Conflict, NotFound
 from sampan.oci.digest import sha256_of
-from sampan.store import overlay_trial
+from sampan.store import overlay_probe
 from sampan.store.snapshots import Snapshotter, StagedLayer, Usage
 
 ONE, TWO, THREE = (sha256_of(text) for text in (b"1", b"2", b"3"))
@@ -156,7 +156,7 @@ def test_the_mount_of_a_broken_off_trial_goes_before_its_folder(store, tmp_path,
         path.mkdir(parents=True)
     ended = []
     monkeypatch.setattr(
-        overlay_trial, "unmount_below", lambda path: ended.append((path, path.exists()))
+        overlay_probe, "unmount_below", lambda path: ended.append((path, path.exists()))
     )
     store.snapshots.recover()
     assert ended == [(left, True)]

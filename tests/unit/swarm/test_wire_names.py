@@ -7,7 +7,7 @@ import pytest
 
 from sampan import errors
 from sampan.swarm import messages
-from sampan.swarm.peer import faults
+from sampan.swarm.peer import error_codec
 from sampan.swarm.store.interface import NoQuorum, OutOfDate
 
 
@@ -38,11 +38,14 @@ def test_messages_keep_their_released_tags():
     ],
 )
 def test_errors_keep_their_released_kinds(error, kind, status):
-    sent_status, body = faults.encode(error)
+    sent_status, body = error_codec.encode(error)
     assert (sent_status, json.loads(body)) == (status, {"kind": kind, "message": error.message})
-    received = faults.decode(body)
+    received = error_codec.decode(body)
     assert (type(received), received.message) == (type(error), error.message)
 
 
 def test_an_unknown_kind_of_error_is_internal():
-    assert type(faults.decode(b'{"kind": "FromTheFuture", "message": "reason"}')) is errors.Internal
+    assert (
+        type(error_codec.decode(b'{"kind": "FromTheFuture", "message": "reason"}'))
+        is errors.Internal
+    )

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from sampan.client.errors import EngineError
-from sampan.takeover import moving_back, moving_in, processes, recreation
+from sampan.takeover import migrate, migrate_back, processes, recreation
 from sampan.takeover.containers import start_containers
 from sampan.takeover.inventory import ImageItem, Inventory, read_inventory
 from sampan.takeover.journal import (
@@ -16,8 +16,8 @@ from sampan.takeover.journal import (
     MigrationInProgress,
     TakeOverStage,
 )
-from sampan.takeover.moving_back import ReverseMigration
-from sampan.takeover.moving_in import DockerMigration
+from sampan.takeover.migrate import DockerMigration
+from sampan.takeover.migrate_back import ReverseMigration
 from sampan.takeover.recreation import ObjectRecreator
 from sampan.takeover.settings import remove_written_settings
 
@@ -76,7 +76,7 @@ def journal(tmp_path):
 
 
 def moving(monkeypatch, journal, old, ours=None):
-    monkeypatch.setattr(moving_in, "read_inventory", lambda client: old)
+    monkeypatch.setattr(migrate, "read_inventory", lambda client: old)
     return DockerMigration(Engine(), ours or Engine(), journal, Report())
 
 
@@ -85,7 +85,7 @@ def test_images_that_came_or_were_pruned_are_brought_before_dockerd_ends(monkeyp
     journal.data.images = {"kept": "kept", "pruned": "pruned"}
     loaded = []
     monkeypatch.setattr(
-        moving_in, "load_image", lambda client, image, pieces: loaded.append(image.id) or image.id
+        migrate, "load_image", lambda client, image, pieces: loaded.append(image.id) or image.id
     )
     ours = Engine({"/images/kept/json": {"Id": "kept"}})
     moving(
@@ -133,9 +133,9 @@ def test_a_way_back_that_goes_on_later_knows_what_is_new(monkeypatch, journal):
     data = journal.data
     data.stage, data.old, data.docker = TakeOverStage.RETURNING, inventory(container()), inventory()
     here = inventory(container(running=False, policy="no"), container("new"))
-    monkeypatch.setattr(moving_back, "read_inventory", lambda client: here)
-    monkeypatch.setattr(moving_back, "is_other_engine", lambda docker, ours: False)
-    monkeypatch.setattr(moving_back, "is_reachable", lambda client: True)
+    monkeypatch.setattr(migrate_back, "read_inventory", lambda client: here)
+    monkeypatch.setattr(migrate_back, "is_other_engine", lambda docker, ours: False)
+    monkeypatch.setattr(migrate_back, "is_reachable", lambda client: True)
     monkeypatch.setattr(processes, "stop_and_disable", lambda path, units: "")
     monkeypatch.setattr(processes, "remove_bridges", lambda networks: [])
     ours = Engine()

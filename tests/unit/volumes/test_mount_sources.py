@@ -9,9 +9,9 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from sampan.volumes import place_snapshots
+from sampan.volumes import location_snapshots
+from sampan.volumes.location_snapshots import LocationSnapshots, RevertFailed, expire_snapshots
 from sampan.volumes.mount_sources import resolve_location
-from sampan.volumes.place_snapshots import LocationSnapshots, RevertFailed, expire_snapshots
 from sampan.volumes.snapshots import RETAINED_COUNT as KEPT_COUNT
 from sampan.volumes.store import VolumeStore
 
@@ -51,7 +51,7 @@ def take(store, snapshots):
 
 def break_copies_back(monkeypatch, error, times):
     """Let the first copies from a snapshot end with `error` when they have done their work."""
-    copy = place_snapshots._copy
+    copy = location_snapshots._copy
     left = iter(range(times))
 
     def copy_and_fail(source, target, progress):
@@ -61,7 +61,7 @@ def break_copies_back(monkeypatch, error, times):
         if is_broken:
             raise error
 
-    monkeypatch.setattr(place_snapshots, "_copy", copy_and_fail)
+    monkeypatch.setattr(location_snapshots, "_copy", copy_and_fail)
 
 
 def test_a_write_to_a_mapped_file_between_the_passes_is_saved(folder, take):
@@ -158,7 +158,7 @@ def test_a_process_with_an_open_or_mapped_file_is_found(folder, snapshots, holdi
 
 def test_limits_hold_unless_a_snapshot_is_asked_for(snapshots, monkeypatch):
     assert snapshots.find_obstacle(is_limited=True) is None
-    monkeypatch.setattr(place_snapshots, "MAX_AUTO_SNAPSHOT_FILES", 0)
+    monkeypatch.setattr(location_snapshots, "MAX_AUTO_SNAPSHOT_FILES", 0)
     assert "it has over 1GB or 0 files" in snapshots.find_obstacle(is_limited=True).reason
     assert snapshots.find_obstacle(is_limited=False) is None
 

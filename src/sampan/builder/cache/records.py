@@ -41,7 +41,7 @@ from sampan.store.storage import StoreUser
 
 _LOCATION_PREFIX = "at:"
 _LAYER_KEY_PREFIX = "apart:"
-# Documents in one commit: it must fit into the log's reserve (lib/sqlitespare.py).
+# Documents in one commit: it must fit into the log's reserve (lib/sqlite_reserve.py).
 _DELETE_BATCH_SIZE = 32
 _NO_PARTS = KeyParts(kind="")
 

@@ -21,7 +21,12 @@ import msgspec
 from msgspec import Struct
 
 from sampan.builder.files.modes import ModeChange
-from sampan.builder.files.new_folders import CopyFailed, CopyTransform, NewDirectories, NewDirectory
+from sampan.builder.files.new_directories import (
+    CopyFailed,
+    CopyTransform,
+    NewDirectories,
+    NewDirectory,
+)
 from sampan.builder.files.owner import resolve_owner
 from sampan.builder.files.selection import SelectedSource
 from sampan.builder.files.trees import ChunkStreamReader, FileTree

@@ -5,8 +5,8 @@ import re
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.lower.stage import Lowering, format_environment, parse_environment
 from sampan.errors import InvalidArgument
-from sampan.lib.portspec import PROTOCOLS, parse_port_range
 from sampan.runtime.signals import parse_signal
+from sampan.wire.portspec import PROTOCOLS, parse_port_range
 
 _PORT = re.compile(r"(?:.*:)?(?P<range>[^:/]*)(?:/(?P<proto>.*))?")
 

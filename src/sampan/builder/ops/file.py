@@ -16,7 +16,7 @@ from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
 from sampan.builder.files.modes import ModeChange
-from sampan.builder.files.new_folders import NewDirectories
+from sampan.builder.files.new_directories import NewDirectories
 from sampan.builder.files.placement import CopyRules, copy_selected
 from sampan.builder.files.remote_sources import CopySources, FetchedSources
 from sampan.builder.files.selection import (

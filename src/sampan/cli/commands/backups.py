@@ -14,12 +14,12 @@ from sampan.cli.human import format_date, format_next_run, format_size, parse_se
 from sampan.cli.output import LIST_FORMAT, Columns, Listing, align_columns
 from sampan.client.errors import ConnectFailed
 from sampan.errors import SampanError
-from sampan.lib.features import BACKUP_FILES, BACKUP_SELECTION, BACKUPS, STORED_RESTORES
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
 from sampan.lib.units import NANOS
-from sampan.wire.recorder.moments import parse_period_end_s
+from sampan.wire.extensions.features import BACKUP_FILES, BACKUP_SELECTION, BACKUPS, STORED_RESTORES
+from sampan.wire.recorder.time_parsing import parse_period_end_s
 
 _REMOTE_SCHEMES = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIAL_ENV_PREFIXES = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")

@@ -10,7 +10,7 @@ def run_daemon(context: Context, _flags: Flags, args: list[str]) -> int:
     module = __import__("sampan.daemon.main", fromlist=["entry"])
     status = int(module.entry(args))
     if status == 0 and "--help" in args:
-        from sampan.cli.commands.help.lessons import format_help_sections
+        from sampan.cli.commands.help.sections import format_help_sections
 
         context.out(format_help_sections("daemon"))
     return status

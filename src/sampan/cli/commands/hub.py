@@ -37,7 +37,7 @@ def _run_command(context: Context, entry: str, args: list[str], *extra_args: obj
     except SystemExit as exit_request:  # argparse raises SystemExit after --help
         if exit_request.code:
             raise
-    from sampan.cli.commands.help.lessons import format_help_sections
+    from sampan.cli.commands.help.sections import format_help_sections
 
     context.out(
         format_help_sections(" ".join([context.command_name, *args[:1]]))

@@ -80,7 +80,7 @@ def _render_all(objects: Sequence[Any], text: str) -> tuple[str, str]:
     Without objects, the output is one empty line, which scripts read as an empty value. Raises Exit
     if the template can't be parsed.
     """
-    from sampan.cli.shapes import to_go_value
+    from sampan.cli.go_types import to_go_value
     from sampan.lib.gotemplate.nodes import TemplateError
 
     template = parse_template(unescape(text), status=TEMPLATE_STATUS)

@@ -5,12 +5,12 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.creation import create_container, make_create_body
 from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
 from sampan.cli.commands.inspect import print_objects
 from sampan.cli.context import Context
-from sampan.cli.each import for_each
 from sampan.cli.human import format_age, format_date, format_next_run
 from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.cli.runflags.table import CONTAINER_FLAGS
@@ -19,13 +19,13 @@ from sampan.client.exchange import quote
 from sampan.client.jobs import call_jobs
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.jsontext import decode
-from sampan.lib.labels import normalize_duration
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import NANOS
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobRun, JobSelector, RunReply, RunSelector
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.protobuf import Message
+from sampan.wire.extensions.labels import normalize_duration
 
 _LABEL_FLAG = Flag("--label list", "Only jobs with this label: key or key=value")
 _RUN_FLAG = Flag("--run string", "The run's number or id (default: the latest)")

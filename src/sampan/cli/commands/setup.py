@@ -21,7 +21,7 @@ from sampan.cli.context import Context
 from sampan.cli.contexts import DOCKER_ENDPOINT, StoredContext
 from sampan.cli.output import Listing
 from sampan.client.transport import DEFAULT_HOST
-from sampan.lib import needs, user_places
+from sampan.lib import dependencies, xdg
 from sampan.lib.text.flags import Flag, Flags
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
@@ -79,27 +79,27 @@ def _set_up_rootless(context: Context, flags: Flags) -> int:
     if not os.geteuid():
         raise Exit(1, "setup --rootless must be run as the non-root user who will own the engine")
     environment = context.environment
-    default_root = f"{user_places.find_base_directory('DATA', environment)}/sampan"
+    default_root = f"{xdg.find_base_directory('DATA', environment)}/sampan"
     data_root = flags.get_text("data-root") if flags.is_set("data-root") else default_root
     if not _print_findings(
-        context, flags, inspect_rootless(Path(data_root), needs.find_package_manager())
+        context, flags, inspect_rootless(Path(data_root), dependencies.find_package_manager())
     ):
         return 1
     docker_context = StoredContext(context.directory, ROOTLESS_CONTEXT)
     docker_context.values["Metadata"]["Description"] = "Rootless Sampan"
-    host = f"unix://{user_places.find_user_socket(environment)}"
+    host = f"unix://{xdg.find_user_socket(environment)}"
     docker_context.values["Endpoints"][DOCKER_ENDPOINT] = {"Host": host, "SkipTLSVerify": False}
     docker_context.write()
     context.println(f"\nfor the docker CLI: docker context use {ROOTLESS_CONTEXT}")
     context.println(f"for other clients:  export DOCKER_HOST={host}")
-    if not Path(user_places.find_runtime_directory(environment), "systemd").is_dir():
+    if not Path(xdg.find_runtime_directory(environment), "systemd").is_dir():
         context.println(
             "systemd is not running for this user; start the engine with: "
             "sampan daemon --rootless --detach"
         )
         return 0
     command = service.find_own_command(sys.argv[0], sys.executable)
-    directory = Path(user_places.find_base_directory("CONFIG", environment))
+    directory = Path(xdg.find_base_directory("CONFIG", environment))
     for path in service.write_service_files(service.USER_SYSTEMD, command, directory):
         context.println(f"wrote {path}")
     if _enable_service(context, service.USER_SYSTEMD, yes=flags.get_bool("yes")):
@@ -123,7 +123,8 @@ def _inspect_host(data_root: str) -> list[Finding]:
     """Inspect this machine for what an engine, a hub and a swarm need."""
 
     return inspect_host(
-        EngineLocations(Path(data_root), DEFAULT_HOST, DEFAULT_BRIDGE), needs.find_package_manager()
+        EngineLocations(Path(data_root), DEFAULT_HOST, DEFAULT_BRIDGE),
+        dependencies.find_package_manager(),
     )
 
 
@@ -159,7 +160,9 @@ def _format_verdict(findings: Sequence[Finding]) -> str:
 def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus) -> list[str]:
     """Return the command that installs packages for the findings with these statuses."""
 
-    return needs.make_install_command(list_needs(findings, *statuses), needs.find_package_manager())
+    return dependencies.make_install_command(
+        list_needs(findings, *statuses), dependencies.find_package_manager()
+    )
 
 
 def _install_packages(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
@@ -181,7 +184,7 @@ def _install_packages(context: Context, flags: Flags, findings: Sequence[Finding
 
 
 def _print_nothing_to_install(
-    context: Context, requirements: Sequence[needs.HostDependency]
+    context: Context, requirements: Sequence[dependencies.HostDependency]
 ) -> None:
     """Print why nothing is installed: no package is missing, or none is known."""
     names = ", ".join(need.name for need in requirements)

@@ -26,8 +26,9 @@ from sampan.takeover.inventory import (
     read_inventory,
 )
 from sampan.takeover.journal import JournalFile, TakeOverStage
-from sampan.takeover.moving_back import NothingMigrated, ReverseMigration
-from sampan.takeover.moving_in import DockerMigration, find_conflicts, select_unmigrated
+from sampan.takeover.migrate import DockerMigration, find_conflicts, select_unmigrated
+from sampan.takeover.migrate_back import NothingMigrated, ReverseMigration
+from sampan.takeover.preflight import run_preflight
 from sampan.takeover.processes import DOCKER_UNITS, check_no_foreign_unit
 from sampan.takeover.settings import (
     PlannedDaemonConfig,
@@ -35,7 +36,6 @@ from sampan.takeover.settings import (
     read_settings,
     write_settings,
 )
-from sampan.takeover.trial import run_preflight
 
 DOCKER_HOST = "unix:///run/docker.sock"
 DOCKER_SETTINGS_PATH = "/etc/docker/daemon.json"

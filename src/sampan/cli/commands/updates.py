@@ -3,8 +3,8 @@
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.output import LIST_FORMAT, Columns, Listing, render_document
-from sampan.lib.features import AUTO_UPDATES, DATA_ROLLBACK
 from sampan.lib.text.flags import Flag, Flags
+from sampan.wire.extensions.features import AUTO_UPDATES, DATA_ROLLBACK
 
 _COLUMNS: Columns = {
     "Name": ("CONTAINER", lambda row: row["Name"]),

@@ -9,6 +9,14 @@ The last line is a directive to the shell: offer nothing else, also omit the tra
 file names, or offer directory names.
 """
 
+from sampan.cli.command_table import (
+    ALIASES,
+    GROUPS,
+    MAX_COMMAND_WORDS,
+    find_row,
+    list_summaries,
+    read_row,
+)
 from sampan.cli.completion.words import (
     Completion,
     WordScanner,
@@ -20,7 +28,6 @@ from sampan.cli.completion.words import (
 from sampan.cli.context import Context
 from sampan.cli.hints import Sequence
 from sampan.cli.main import load_command
-from sampan.cli.verbs import ALIASES, GROUPS, MAX_COMMAND_WORDS, find_row, list_summaries, read_row
 from sampan.lib.text.flags import Flag, FlagError, parse
 
 

@@ -3,7 +3,7 @@
 An engine that can't be reached yields no candidates, because errors would disturb the shell.
 """
 
-from sampan.cli.completion.own_sources import SAMPAN_SOURCES, Candidates
+from sampan.cli.completion.sampan_sources import SAMPAN_SOURCES, Candidates
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Callable, Iterator
 from sampan.errors import SampanError

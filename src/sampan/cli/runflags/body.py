@@ -73,7 +73,7 @@ def _list_labels(flags: Flags) -> list[str]:
     """Return the `--label` values, and the label that `--health-on-failure` sets."""
     labels = flags.get_list("label")
     if action := flags.get_text("health-on-failure"):
-        from sampan.lib.labels import HEALTH_ON_FAILURE
+        from sampan.wire.extensions.labels import HEALTH_ON_FAILURE
 
         labels = [*labels, f"{HEALTH_ON_FAILURE}={action}"]
     return labels

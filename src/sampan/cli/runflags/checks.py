@@ -173,7 +173,7 @@ def parse_device_rule(text: str) -> str:
 
 def parse_health_action(text: str) -> str:
     """Validate a `--health-on-failure` value, and return it."""
-    from sampan.lib.labels import HEALTH_ACTIONS
+    from sampan.wire.extensions.labels import HEALTH_ACTIONS
 
     if text not in HEALTH_ACTIONS:
         raise ValueError(f"must be one of {', '.join(HEALTH_ACTIONS)}")

@@ -67,7 +67,7 @@ def read_labels(files: list[str], flag_values: list[str]) -> dict[str, str]:
     pairs = (entry.partition("=") for entry in entries + flag_values)
     labels = {name: value for name, _, value in pairs}
     for path, lines in contents:
-        from sampan.lib.labels import check_label_file  # few commands need it
+        from sampan.wire.extensions.labels import check_label_file  # few commands need it
 
         check_label_file(path, lines, labels)
     return dict(sorted(labels.items()))

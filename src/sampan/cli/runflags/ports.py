@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.errors import InvalidArgument
-from sampan.lib.portspec import parse_port_range
-from sampan.lib.portspec import parse_published as parse
+from sampan.wire.portspec import parse_port_range
+from sampan.wire.portspec import parse_published as parse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

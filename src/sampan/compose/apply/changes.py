@@ -16,7 +16,7 @@ from sampan.client.exchange import Response, quote
 from sampan.compose.api import FORBIDDEN, NOT_FOUND, EngineApi, Json
 from sampan.compose.apply.progress import Progress, StepEvent, StepPhase, StepReporter
 from sampan.errors import Conflict, SampanError, Unavailable
-from sampan.lib.features import PROJECT_CHANGES
+from sampan.wire.extensions.features import PROJECT_CHANGES
 
 POLL_INTERVAL_S = 0.2
 

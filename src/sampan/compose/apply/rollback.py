@@ -22,7 +22,7 @@ from sampan.compose.plan.observe import (
     list_containers,
 )
 from sampan.errors import Conflict, NotFound, SampanError
-from sampan.lib.labels import UPDATE_SETTING, read_labels
+from sampan.wire.extensions.labels import UPDATE_SETTING, read_labels
 
 
 def group_by_service(change: Json) -> dict[str, Json]:

@@ -10,10 +10,10 @@ import posixpath
 from collections.abc import Callable
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, KeyPath
+from sampan.compose.load.errors import BadKey, KeyPath
 from sampan.compose.load.rules import PathRules, format_scalar
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
-from sampan.lib.portspec import BadPort, parse_published
+from sampan.wire.portspec import BadPort, parse_published
 
 MAX_PORTS = 32_768  # per file, with ranges expanded: each port costs time and memory
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, KeyPath
+from sampan.compose.load.errors import BadKey, KeyPath
 from sampan.compose.load.rules import PathRules
 
 

@@ -5,7 +5,7 @@ The checks run on the model, in service name order, and raise BadKey for the fir
 
 from collections.abc import Iterator
 
-from sampan.compose.load.failures import BadKey
+from sampan.compose.load.errors import BadKey
 from sampan.compose.load.start_hooks import list_hook_containers
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.ordering import DependencyCycle, order_services

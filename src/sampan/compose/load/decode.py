@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
-from sampan.compose.load.failures import BadKey, KeyPath
+from sampan.compose.load.errors import BadKey, KeyPath
 from sampan.compose.load.interpolate import to_bool
 from sampan.compose.load.rules import format_scalar
 from sampan.compose.load.shellwords import split

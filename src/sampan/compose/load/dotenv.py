@@ -20,7 +20,7 @@ from sampan.compose.load.template import (
     substitute,
 )
 from sampan.errors import InvalidArgument
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
 
 _EXPORT = compile_lazily(r"export[ \t\v\f\r]+")
 _ESCAPE = compile_lazily(r'\\(?:[abcfnrtv$"\\]|0\d{0,3})')

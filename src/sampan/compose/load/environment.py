@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from sampan.compose.load import dotenv
-from sampan.compose.load.failures import BadKey, FileMissing
+from sampan.compose.load.errors import BadKey, FileMissing
 from sampan.compose.load.template import Lookup, MessageCallback, format_unset_warning
 from sampan.compose.load.text import decode_env_text
 from sampan.compose.model.attributes import EnvFile
 from sampan.compose.model.model import ComposeService
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, check_label_file, read_labels
 from sampan.lib.records import replace
+from sampan.wire.extensions.labels import DOMAIN, DOMAIN_LOGIN, check_label_file, read_labels
 
 
 def read_env_files(files: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:

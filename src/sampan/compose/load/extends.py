@@ -8,7 +8,7 @@ import copy
 from collections.abc import Callable
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, FileMissing, KeyPath
+from sampan.compose.load.errors import BadKey, FileMissing, KeyPath
 from sampan.compose.load.merge import merge
 from sampan.lib.records import LightRecord
 

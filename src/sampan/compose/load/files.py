@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from sampan.compose.load.environment import read_env_files
-from sampan.compose.load.failures import FileMissing
+from sampan.compose.load.errors import FileMissing
 from sampan.errors import InvalidArgument, NotFound, Unsupported
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.records import LightRecord

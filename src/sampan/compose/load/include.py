@@ -9,7 +9,7 @@ from pathlib import Path as FilePath
 from typing import Any
 
 from sampan.compose.load.environment import read_env_files
-from sampan.compose.load.failures import BadKey, FileMissing
+from sampan.compose.load.errors import BadKey, FileMissing
 from sampan.compose.load.files import reject_remote
 from sampan.lib.records import LightRecord
 

@@ -7,7 +7,7 @@ boolean, so that `replicas: ${N}` passes schema validation.
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, KeyPath, join_path
+from sampan.compose.load.errors import BadKey, KeyPath, join_path
 from sampan.compose.load.rules import PathRules, list_children
 from sampan.compose.load.template import (
     BadInterpolation,

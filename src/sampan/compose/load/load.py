@@ -19,7 +19,7 @@ from sampan.compose.load.environment import (
     resolve_labels,
     warn_of_empty_label_files,
 )
-from sampan.compose.load.failures import BadKey, BadSyntax, ComposeError
+from sampan.compose.load.errors import BadKey, BadSyntax, ComposeError
 from sampan.compose.load.files import (
     ProjectFileOptions,
     ProjectFiles,

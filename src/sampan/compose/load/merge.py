@@ -10,7 +10,7 @@ import copy
 from collections.abc import Callable, Hashable
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, KeyPath
+from sampan.compose.load.errors import BadKey, KeyPath
 from sampan.compose.load.rules import PathRules, format_scalar, list_children
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path as FilePath
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, KeyPath
+from sampan.compose.load.errors import BadKey, KeyPath
 from sampan.compose.load.rules import PathRules
 
 _REMOTE_PREFIXES = ("https://", "http://", "git://", "ssh://", "github.com/", "git@")

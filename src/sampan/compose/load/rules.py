@@ -8,7 +8,7 @@ The rules for services also hold for jobs and `pre_start` hooks.
 from collections.abc import Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
-from sampan.compose.load.failures import KeyPath
+from sampan.compose.load.errors import KeyPath
 from sampan.lib.go.gofloat import format_float
 
 T = TypeVar("T")

@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path as FilePath
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, KeyPath
+from sampan.compose.load.errors import BadKey, KeyPath
 from sampan.compose.load.rules import format_scalar
 from sampan.compose.model.scalars import BadDuration, Duration
 from sampan.lib.jsontext import decode

@@ -14,8 +14,8 @@ from typing import Any
 from sampan.compose.load import schema
 from sampan.compose.load.canonical import LongSyntaxExpander, drop_empty_dns, set_defaults
 from sampan.compose.load.checks import check_tree
+from sampan.compose.load.errors import BadKey, ComposeError, FileMissing
 from sampan.compose.load.extends import ServicesFile, apply_extends, apply_resets
-from sampan.compose.load.failures import BadKey, ComposeError, FileMissing
 from sampan.compose.load.files import reject_remote
 from sampan.compose.load.include import IncludeEntry, apply_include
 from sampan.compose.load.interpolate import interpolate

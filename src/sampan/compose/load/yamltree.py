@@ -19,7 +19,7 @@ from typing import Any
 
 import yaml
 
-from sampan.compose.load.failures import BadSyntax, KeyPath, join_path
+from sampan.compose.load.errors import BadSyntax, KeyPath, join_path
 
 MAX_NODES = 500_000
 MAX_DEPTH = 200

@@ -18,7 +18,7 @@ import yaml
 from sampan.compose.load.yamltree import parse_plain_scalar
 from sampan.lib.go.gofloat import format_float
 from sampan.lib.jsontext import encode
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
 
 _ESCAPES = {sign: f"\\u{ord(sign):04x}" for sign in "<>&\u2028\u2029"}
 _ESCAPED = compile_lazily("[<>&\u2028\u2029\udc80-\udcff]")

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import (
+from sampan.wire.extensions.labels import (
     CONTAINER,
     DOMAIN,
     DOMAIN_LOGIN,

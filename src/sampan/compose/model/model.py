@@ -243,7 +243,7 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     volumes: Mapping[str, ComposeVolume] = {}
     secrets: Mapping[str, FileObject] = {}
     configs: Mapping[str, FileObject] = {}
-    sent_paths: Mapping[str, UploadedPath] = {}  # by path; see plan/sending.py
+    sent_paths: Mapping[str, UploadedPath] = {}  # by path; see plan/uploads.py
     sent_secrets: frozenset[str] = frozenset()  # keys of secrets whose files were read inline
     models: Mapping[str, Model] = {}
     extensions: Mapping[str, Any] = {}

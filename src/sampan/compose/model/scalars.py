@@ -11,7 +11,7 @@ import struct
 
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import UNITS_NS, format_duration, parse_duration_ns
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
 
 _SIZE = compile_lazily(r"^(\d+(?:\.\d+)?)\s*([bkmgtp]?)(?:i?b)?$", re.IGNORECASE)
 _UNITS = {"": 1, "b": 1, "k": 2**10, "m": 2**20, "g": 2**30, "t": 2**40, "p": 2**50}

@@ -16,7 +16,7 @@ from sampan.compose.model.label_checks import read_sampan_extension
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import BOOLEAN_VALUES, UPDATE_SETTING, read_labels
+from sampan.wire.extensions.labels import BOOLEAN_VALUES, UPDATE_SETTING, read_labels
 
 ORDER = "order"
 ROLLING = "rolling"

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Protocol
 
-from sampan.client.guards import require_access_label_support
+from sampan.client.access_labels import require_access_label_support
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.apply import ApplyOptions, PlanExecutor
 from sampan.compose.apply.changes import ProjectChanges
@@ -35,10 +35,10 @@ from sampan.compose.plan.observe import ObservedImage, ObservedProject, observe,
 from sampan.compose.plan.ordering import is_awaited
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.compose.plan.restart_policies import list_restart_warnings
-from sampan.compose.plan.sending import observe_files
+from sampan.compose.plan.uploads import observe_files
 from sampan.errors import SampanError
-from sampan.lib.features import DATA_ROLLBACK, PROJECT_CHANGES, ROLLING_UPDATES
 from sampan.lib.records import LightRecord, replace
+from sampan.wire.extensions.features import DATA_ROLLBACK, PROJECT_CHANGES, ROLLING_UPDATES
 
 
 class ImageProvider(Protocol):
@@ -157,7 +157,7 @@ class Convergence:
         """Upload files and fetch images; return the project and its state, or None if stale."""
         project, observed = observe_files(self._api, self._project, self._observe())
         if project.sent_paths:
-            from sampan.compose.apply.sent_files import upload_files
+            from sampan.compose.apply.uploads import upload_files
 
             project = upload_files(self._api, project, self._progress)
         actions = plan_images(self._project, observed.images, self._get_image_choice())
@@ -208,7 +208,7 @@ class Convergence:
         warnings = (*observed.warnings, *plan.warnings, *restart_warnings)
         plan = replace(plan, warnings=(*warnings, *self._list_stale_warnings(observed)))
         if any(action.kind is ActionKind.REPLACE for action in plan.actions):
-            from sampan.compose.plan.forecast import add_update_preview  # few plans have updates
+            from sampan.compose.plan.preview import add_update_preview  # few plans have updates
 
             return add_update_preview(self._api, project, observed, plan)
         return plan

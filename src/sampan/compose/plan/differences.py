@@ -17,8 +17,8 @@ from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.compose.plan.ordering import SERVICE_MODE, list_references
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import NotJson, decode
-from sampan.lib.labels import UPDATE, read_labels
 from sampan.lib.records import replace
+from sampan.wire.extensions.labels import UPDATE, read_labels
 
 VOLUME = "volume"
 

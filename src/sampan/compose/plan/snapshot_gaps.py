@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import read_snapshot_setting
-from sampan.lib.labels import DOMAIN, read_labels
+from sampan.wire.extensions.labels import DOMAIN, read_labels
 
 
 def list_snapshot_warnings(

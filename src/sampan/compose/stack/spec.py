@@ -9,7 +9,7 @@ requested setting. Keys that are irrelevant to a stack (`build` together with `i
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from sampan.compose.load.failures import BadKey
+from sampan.compose.load.errors import BadKey
 from sampan.compose.model.attributes import ComposeResourceAmounts, Json, UpdateConfig
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.stack.container import (

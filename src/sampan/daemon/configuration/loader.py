@@ -18,7 +18,7 @@ from sampan.daemon.configuration.validation import validate_config
 from sampan.daemon.configuration.values import NonStringValue, parse_json_value, quote_scalars
 from sampan.daemon.listeners import add_scheme
 from sampan.errors import InvalidArgument
-from sampan.lib import user_places
+from sampan.lib import xdg
 from sampan.lib.text.textfile import decode_object
 
 _PATH_FIELDS = ("config_file", "data_root", "exec_root", "pidfile")
@@ -81,8 +81,8 @@ def _merge_config(
 
 def _list_rootless_defaults() -> dict[str, Any]:
     """Return the user's default paths and socket, by DaemonConfig field."""
-    runtime_dir = user_places.find_runtime_directory(os.environ)
-    config_home = user_places.find_base_directory("CONFIG", os.environ)
+    runtime_dir = xdg.find_runtime_directory(os.environ)
+    config_home = xdg.find_base_directory("CONFIG", os.environ)
     return {
         "cdi_spec_dirs": (
             *DaemonConfig().cdi_spec_dirs,
@@ -90,10 +90,10 @@ def _list_rootless_defaults() -> dict[str, Any]:
             f"{runtime_dir}/cdi",
         ),
         "config_file": f"{config_home}/sampan/daemon.json",
-        "data_root": f"{user_places.find_base_directory('DATA', os.environ)}/sampan",
+        "data_root": f"{xdg.find_base_directory('DATA', os.environ)}/sampan",
         "exec_root": f"{runtime_dir}/sampan",
         "pidfile": f"{runtime_dir}/sampan.pid",
-        "hosts": (f"unix://{user_places.find_user_socket(os.environ)}",),
+        "hosts": (f"unix://{xdg.find_user_socket(os.environ)}",),
     }
 
 

@@ -11,10 +11,10 @@ from sampan.engine.domains.targets import DomainTargets
 from sampan.engine.events import EngineEvent
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.errors import InvalidArgument
-from sampan.lib.domain_names import parse_domains
-from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, read_labels
 from sampan.linux.privileges import read_privileges
 from sampan.server.routes import EngineRoute, json_route
+from sampan.wire.extensions.domain_names import parse_domains
+from sampan.wire.extensions.labels import DOMAIN, DOMAIN_LOGIN, read_labels
 
 if TYPE_CHECKING:
     from sampan.engine.domains.service import Domains
@@ -29,7 +29,7 @@ def make_domain_targets(core: Core) -> DomainTargets:
 
 
 def _find_misplaced_label(files: Sequence[str], service: str) -> str:
-    from sampan.daemon.internet.misplaced import read_misplaced_label  # loads YAML
+    from sampan.daemon.internet.misplaced_labels import read_misplaced_label  # loads YAML
 
     return read_misplaced_label(files, service, DOMAIN_LOGIN)
 
@@ -99,10 +99,10 @@ class DomainWiring:
     def _load(self) -> "Domains":
         """Return the domain service. The first call registers its hooks and starts its tasks."""
         if self._domains is None:
+            from sampan.engine.domains.conntrack import ConntrackTimeoutRule
             from sampan.engine.domains.dispatch import Dispatch
             from sampan.engine.domains.proxy import DomainProxy
             from sampan.engine.domains.service import Domains
-            from sampan.engine.domains.tracking import ConntrackTimeoutRule
 
             writes_rules = self._core.config.iptables and not read_privileges().is_rootless
             table = f"{self._core.instance.table}-domains" if writes_rules else ""

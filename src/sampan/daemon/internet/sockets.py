@@ -10,8 +10,8 @@ from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.engine.sockets.exemptions import SocketExemptions
 from sampan.engine.sockets.host_sockets import HostSockets
 from sampan.engine.sockets.listening import SocketListeners
-from sampan.lib.labels import SOCKET
 from sampan.server.app import ApiServer
+from sampan.wire.extensions.labels import SOCKET
 
 
 def make_container_sockets(
@@ -28,7 +28,7 @@ def make_container_sockets(
 
 
 def _find_misplaced_label(files: Sequence[str], service: str) -> str:
-    from sampan.daemon.internet.misplaced import read_misplaced_label  # loads YAML
+    from sampan.daemon.internet.misplaced_labels import read_misplaced_label  # loads YAML
 
     return read_misplaced_label(files, service, SOCKET)
 

@@ -48,7 +48,7 @@ from sampan.swarm.image_sources import (
     get_task_on,
 )
 from sampan.swarm.model import Task
-from sampan.swarm.peer import faults
+from sampan.swarm.peer import error_codec
 from sampan.swarm.peer.client import ManagerCaller, PeerClient
 from sampan.swarm.peer.client import NodeUnreachable as PeerUnreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
@@ -311,7 +311,7 @@ class _PeerRepository(Repository):
                 read_timeout_s=READ_TIMEOUT_S,
             ) as response:
                 if response.status not in expect:
-                    reason = faults.decode(await response.read()).message
+                    reason = error_codec.decode(await response.read()).message
                     log.debug(fields("task.image_refused", node=self._node.node, why=reason))
                     raise ErrorResponse(status=response.status, items=(), reason=reason)
                 yield response

@@ -1,4 +1,4 @@
-"""The node side of moving volumes with their task (see swarm/volume_places.py).
+"""The node side of moving volumes with their task (see swarm/volume_locations.py).
 
 `fetch` copies the content while the previous task still runs. `take_over` copies the remaining
 changes once the source has no writer, and claims the volume. The source serves content only with a
@@ -31,15 +31,15 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
-from sampan.swarm import volume_places
+from sampan.swarm import volume_locations
 from sampan.swarm.agent.container_spec import LABEL_PREFIX
 from sampan.swarm.agent.executor import DependencyNotReady
 from sampan.swarm.model import Task
 from sampan.swarm.peer.client import ManagerCaller, NodeUnreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 from sampan.swarm.store.interface import OutOfDate
+from sampan.swarm.volume_locations import REMOVE, VolumeBusy, VolumeFetchSource, VolumeRequest
 from sampan.swarm.volume_moves import map_moving_volumes
-from sampan.swarm.volume_places import REMOVE, VolumeBusy, VolumeFetchSource, VolumeRequest
 from sampan.volumes.copies import VolumeCopyStore
 from sampan.volumes.model import NoSuchVolume
 from sampan.volumes.snapshots import VolumeSnapshots
@@ -111,7 +111,7 @@ class MovingVolumes(Collaborator):
                     request = VolumeRequest(
                         volume=name, task=task.id, mark=mark, node=location.source
                     )
-                    await managers.call(volume_places.COPIED, request)
+                    await managers.call(volume_locations.COPIED, request)
 
     async def take_over(self, task: Task) -> None:
         """Fetch the last changes of the task's volumes and claim them.
@@ -131,7 +131,7 @@ class MovingVolumes(Collaborator):
     async def _locate(self, managers: ManagerCaller, name: str, task: Task) -> VolumeFetchSource:
         """Ask the managers where a task's volume is; raise DependencyNotReady if it must wait."""
         location = await managers.call(
-            volume_places.LOCATE, VolumeRequest(volume=name, task=task.id)
+            volume_locations.LOCATE, VolumeRequest(volume=name, task=task.id)
         )
         if location.why:
             raise DependencyNotReady(location.why)
@@ -156,7 +156,7 @@ class MovingVolumes(Collaborator):
             raise DependencyNotReady(f"the copy of volume {name} that this node had is missing")
         request = VolumeRequest(volume=name, task=task.id, version=location.version, mark=mark)
         try:
-            await managers.call(volume_places.CLAIM, request)
+            await managers.call(volume_locations.CLAIM, request)
         except OutOfDate as error:
             raise DependencyNotReady(
                 f"volume {name} was claimed by somebody else meanwhile"
@@ -226,7 +226,7 @@ class MovingVolumes(Collaborator):
         name = request.volume
         if (name, call.node_id) not in self._offers:
             await managers.call(
-                volume_places.ALLOWED,
+                volume_locations.ALLOWED,
                 VolumeRequest(volume=name, task=request.task, node=call.node_id),
             )
         await self._check_no_options(name)
@@ -281,7 +281,7 @@ class MovingVolumes(Collaborator):
         """
         managers = self._get_managers()
         await self._check_no_options(name)
-        target = await managers.call(volume_places.TARGET, VolumeRequest(volume=name, node=node))
+        target = await managers.call(volume_locations.TARGET, VolumeRequest(volume=name, node=node))
         offer = (name, target.node)
         if offer in self._offers:
             raise Conflict(f"volume {name} is already being sent to node {target.name}")
@@ -305,7 +305,7 @@ class MovingVolumes(Collaborator):
         name = (await call.read_body(VolumeOffer)).volume
         with self._lock(name) as managers:
             source = await managers.call(
-                volume_places.OFFERED, VolumeRequest(volume=name, node=call.node_id)
+                volume_locations.OFFERED, VolumeRequest(volume=name, node=call.node_id)
             )
             await self._check_no_name_conflict(name)
             await self._check_no_writers(name)
@@ -320,7 +320,7 @@ class MovingVolumes(Collaborator):
             await self._check_no_writers(name)
             await self.workers.run(self.copies.install, name)
             await managers.call(
-                volume_places.COPIED, VolumeRequest(volume=name, mark=mark, node=call.node_id)
+                volume_locations.COPIED, VolumeRequest(volume=name, mark=mark, node=call.node_id)
             )
         return call.respond()
 
@@ -346,7 +346,7 @@ class MovingVolumes(Collaborator):
         names = await self.workers.run(self.copies.list_names)
         if not names or self.managers is None:
             return
-        for name, action in (await self.managers.call(volume_places.OUTDATED, names)).items():
+        for name, action in (await self.managers.call(volume_locations.OUTDATED, names)).items():
             try:
                 with self._lock(name):
                     await self._check_no_writers(name)

@@ -19,7 +19,6 @@ from sampan.engine.images.tag import Tagger
 from sampan.engine.updates.history import ProjectHistories
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
-from sampan.lib.labels import UPDATE
 from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
@@ -31,6 +30,7 @@ from sampan.registry.keychain import Credentials
 from sampan.registry.resolver import ManifestMissing
 from sampan.store.images import Image, ImageStore
 from sampan.store.metadata import Documents
+from sampan.wire.extensions.labels import UPDATE
 
 HISTORY_RETENTION_NS = 90 * 86400 * NANOS  # for the history of a subject that no longer exists
 CHECK_STEP = "check"

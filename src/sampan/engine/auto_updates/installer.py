@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from sampan.engine.auto_updates.watched import WatchedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import sort_for_start
@@ -27,9 +27,9 @@ from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, SampanError, Unavailable
-from sampan.lib.labels import COMPOSE_PREFIX, UPDATE_SETTING
 from sampan.oci.digest import Digest
 from sampan.oci.reference import parse_reference
+from sampan.wire.extensions.labels import COMPOSE_PREFIX, UPDATE_SETTING
 from sampan.wire.projects.deploys import (
     ContainerTemplate,
     DeployTarget,

@@ -20,7 +20,7 @@ from sampan.registry import keychain
 from sampan.registry.client import MIRROR_ERRORS, PULL_ACTIONS, Registries
 from sampan.registry.failures import ErrorResponse
 from sampan.registry.keychain import Credentials
-from sampan.registry.pages import ListPage, list_tags
+from sampan.registry.pagination import ListPage, list_tags
 from sampan.registry.resolver import fetch_manifest, head_manifest, translate_registry_error
 
 RESPONSE_TIMEOUT_S = 180.0  # for a digest or one page of tags, including the delays between retries

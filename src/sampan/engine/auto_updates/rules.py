@@ -14,9 +14,15 @@ from msgspec.structs import replace
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.clock import is_in_future
 from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
-from sampan.lib.labels import COOLDOWN, UPDATE, UPDATE_WINDOW, WINDOW, normalize_duration
 from sampan.oci.digest import Digest
 from sampan.oci.tags import compile_rule
+from sampan.wire.extensions.labels import (
+    COOLDOWN,
+    UPDATE,
+    UPDATE_WINDOW,
+    WINDOW,
+    normalize_duration,
+)
 
 
 class UpdateRule(Struct, frozen=True):

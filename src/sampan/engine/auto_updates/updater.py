@@ -19,7 +19,7 @@ from functools import partial
 import msgspec
 from msgspec import field
 
-from sampan.engine.auto_updates import faults, rules
+from sampan.engine.auto_updates import failures, rules
 from sampan.engine.auto_updates.checker import (
     CHECK_STEP,
     INSTALL_STEP,
@@ -28,23 +28,23 @@ from sampan.engine.auto_updates.checker import (
     ReleaseChecker,
     SubjectError,
 )
-from sampan.engine.auto_updates.faults import UpdateErrorKind
+from sampan.engine.auto_updates.failures import UpdateErrorKind
 from sampan.engine.auto_updates.installer import MigrationFailed, PulledRelease, ReleaseInstaller
 from sampan.engine.auto_updates.rules import Sighting
 from sampan.engine.auto_updates.watched import WatchedContainer, read_watched
 from sampan.engine.causes import AUTOMATIC_UPDATE, caused_by
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, shorten_id
-from sampan.lib.labels import UPDATE
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.platform import PlatformMismatch, PlatformMissing
+from sampan.wire.extensions.labels import UPDATE
 
 log = logging.getLogger(__name__)
 
@@ -319,7 +319,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         self, watched: WatchedContainer, step: str, error: SampanError
     ) -> None:
         """Schedule a retry for a transient error, and record a persistent one as a problem."""
-        kind = faults.classify_error(error)
+        kind = failures.classify_error(error)
         if kind is UpdateErrorKind.OVERTAKEN:
             log.info(fields("update.overtaken", name=watched.container.name, why=error.message))
             return
@@ -332,7 +332,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
             early_ns = max(0, self.settings().interval_ns - RETRY_DELAY_NS)
             history.checked_ns = gotime.now_ns() - early_ns
         since_s = self._failing_since_s.setdefault(watched.subject, time.monotonic())
-        if faults.is_problem(kind, time.monotonic() - since_s):
+        if failures.is_problem(kind, time.monotonic() - since_s):
             await self.checker.set_error(watched, SubjectError(step, error.message))
 
     async def _clear_errors(self, members: Sequence[WatchedContainer]) -> None:
@@ -366,8 +366,8 @@ class ImageUpdater(ContainerOperation, kw_only=True):
             await self.checker.ban(members, release, BanCause.NO_PLATFORM)
             self._pushed.add(members[0].subject)  # a lower tag may have it
         except (ReplaceFailed, MigrationFailed) as error:
-            reason = faults.explain_failure(error)
-            if not faults.is_disk_full(error):
+            reason = failures.explain_failure(error)
+            if not failures.is_disk_full(error):
                 await self.checker.ban(members, release, reason)
             attributes = {"digest": release.digest, "tag": release.tag, "reason": reason}
             for member in members:

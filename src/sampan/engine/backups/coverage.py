@@ -29,9 +29,9 @@ from sampan.engine.jobs.store import JobStore
 from sampan.engine.volumes import Volumes, make_volume_view
 from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
-from sampan.lib.labels import BACKUP_DUMP, BACKUP_RESTORE_TEST, read_labels
 from sampan.lib.structs import Collaborator
 from sampan.lib.web.url_secrets import redact_credentials
+from sampan.wire.extensions.labels import BACKUP_DUMP, BACKUP_RESTORE_TEST, read_labels
 from sampan.wire.recorder.records import Advice
 
 _SCAN_TIMEOUT_S = 10

@@ -1,4 +1,4 @@
-"""Run the child process of one backup job (backup/job.py), and read its lines."""
+"""Run the child process of one backup job (backup_worker/job.py), and read its lines."""
 
 import asyncio
 import logging
@@ -38,7 +38,7 @@ async def run_job(
     `log` lines go to the daemon's log instead. Closing the generator kills the job's process group.
     Raises OSError if the process can't be started.
     """
-    command = ["-P", "-m", "sampan.backup.job", kind, str(directory), str(address)]
+    command = ["-P", "-m", "sampan.backup_worker.job", kind, str(directory), str(address)]
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
         sys.executable,

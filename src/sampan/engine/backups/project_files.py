@@ -16,10 +16,14 @@ from pathlib import Path
 import msgspec
 
 from sampan.engine.containers.kinds import PROJECT_LABEL
-from sampan.lib.domain_names import normalize_hostname, normalize_hostnames, parse_domains
-from sampan.lib.labels import DOMAIN, DOMAIN_REDIRECT
 from sampan.lib.text.textfile import NotText, decode_text
 from sampan.linux.beneath import follow_links
+from sampan.wire.extensions.domain_names import (
+    normalize_hostname,
+    normalize_hostnames,
+    parse_domains,
+)
+from sampan.wire.extensions.labels import DOMAIN, DOMAIN_REDIRECT
 
 _VARIABLE = re.compile(r"\$\{[^}]*\}|\$\w+")
 _WORD = re.compile(r"[\w./@+\0-]+")  # a NUL stands for a variable

@@ -1,7 +1,7 @@
 """Run a restore in a task of the daemon, which clients only follow.
 
 A new restore and a resumed one take the same path: store the attempt, run the job, store the
-result. The job reads the record, and skips what is done (backup/restoring/progress.py).
+result. The job reads the record, and skips what is done (backup_worker/restoring/progress.py).
 """
 
 import asyncio

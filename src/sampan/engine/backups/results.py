@@ -21,7 +21,7 @@ from sampan.engine.backups.model import (
     read_record,
     write_record,
 )
-from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 

@@ -24,10 +24,16 @@ from sampan.engine.backups.project_files import (
 from sampan.engine.containers.create.mounts import plan_mounts
 from sampan.engine.definitions.model import JobDefinition, ResolvedMount
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import BACKUP, BACKUP_DUMP, BACKUP_EXCLUDE, COMPOSE_PREFIX, read_labels
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.model import ANONYMOUS_LABEL
 from sampan.volumes.mount_sources import DataLocation
+from sampan.wire.extensions.labels import (
+    BACKUP,
+    BACKUP_DUMP,
+    BACKUP_EXCLUDE,
+    COMPOSE_PREFIX,
+    read_labels,
+)
 from sampan.wire.volumes import VolumeView
 
 PROJECT = f"{COMPOSE_PREFIX}project"

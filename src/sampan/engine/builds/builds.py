@@ -18,8 +18,8 @@ from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache.imports import CacheWithImports, ImportedCache
 from sampan.builder.cache.mounts import CacheMounts
+from sampan.builder.cache.namespace import NamespacedCache, get_cache_namespace
 from sampan.builder.cache.records import BuildCache, CacheFrom, StepCache
-from sampan.builder.cache.space import NamespacedCache, get_cache_namespace
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
 from sampan.builder.executor import StepExecutor

@@ -39,7 +39,7 @@ from sampan.engine.builds.userns_mounts import StepUsernsMounts, unmount_and_rem
 from sampan.engine.containers.create.validate import parse_extra_host
 from sampan.engine.containers.spec.mount_destinations import resolve_destinations
 from sampan.engine.containers.spec.mounts import add_locked_options
-from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
+from sampan.engine.containers.spec.seccomp_resolver import SeccompResolver
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import shorten_id
@@ -51,7 +51,7 @@ from sampan.network.service import NodeNetworking
 from sampan.runtime.launch_errors import make_launch_error
 from sampan.runtime.runtimes import RuntimeProgram, Runtimes
 from sampan.runtime.spec import apparmor, limits, seccomp
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.spec_builder import (
     SpecInput,
     SpecMount,

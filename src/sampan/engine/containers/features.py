@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.create.ports import list_port_requests
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.network.model import PortRequest, PublishedPort, SandboxEndpoint
 from sampan.wire.containers import CreateRequest
 

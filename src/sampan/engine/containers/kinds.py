@@ -8,8 +8,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from sampan.lib.labels import BACKUP_RESTORE_TEST, COMPOSE_PREFIX, TASK_LABEL
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
+from sampan.wire.extensions.labels import BACKUP_RESTORE_TEST, COMPOSE_PREFIX, TASK_LABEL
 
 JOB_LABEL = "com.docker.job.id"
 PROJECT_LABEL = f"{COMPOSE_PREFIX}project"

@@ -29,13 +29,13 @@ from sampan.engine.containers.kinds import (
 )
 from sampan.errors import Unsupported
 from sampan.lib.ids import ContainerId
-from sampan.lib.labels import read_labels
 from sampan.lib.units import NANOS
 from sampan.network.endpoints import rename
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
 from sampan.runtime.state import derive_state
 from sampan.wire.containers import ContainerConfig, CreateRequest, EndpointSettings, HostSettings
+from sampan.wire.extensions.labels import read_labels
 from sampan.wire.projects.replacement import DataOutcome
 
 RECORD_VERSION = 1

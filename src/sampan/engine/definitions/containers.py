@@ -8,24 +8,24 @@ from pathlib import Path
 from msgspec.structs import asdict, replace
 
 from sampan.engine.containers.create.create import Creator, PlannedContainer
-from sampan.engine.containers.create.mounts import MountPlan
-from sampan.engine.containers.create.own_settings import (
+from sampan.engine.containers.create.explicit_settings import (
     SHORT_ID,
     extract_explicit_settings,
     subtract_image,
 )
+from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.io import injected
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_START_FIRST, ROLE_STOP_FIRST, Container, MountPoint
 from sampan.engine.containers.run.dependencies import get_namespace_owner, replace_namespace_owner
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.inspected import map_container_references, split_hostname
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.errors import NotFound
 from sampan.lib.ids import shorten_id
-from sampan.lib.labels import COMPOSE_PREFIX, UPDATE, read_labels
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.trees.apply import extract_archive
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings, NetworkingRequest
+from sampan.wire.extensions.labels import COMPOSE_PREFIX, UPDATE, read_labels
 from sampan.wire.projects.replacement import InjectedFile
 
 

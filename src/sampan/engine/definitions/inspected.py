@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import asdict, replace
 
-from sampan.engine.containers.create.own_settings import subtract_image
+from sampan.engine.containers.create.explicit_settings import subtract_image
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.lib.go import gotime
 from sampan.lib.ids import shorten_id

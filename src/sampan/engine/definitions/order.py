@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from sampan.engine.containers.kinds import PROJECT_LABEL, make_compose_service_key, make_service_key
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.lib.labels import COMPOSE_PREFIX
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 Definitions = Sequence[ContainerDefinition]
 

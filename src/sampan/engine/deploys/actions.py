@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from msgspec.structs import replace
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.run_resources import gather_all
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.conditions import RUNNING_OR_HEALTHY, ChangeConditions
 from sampan.engine.deploys.containers import ChangeContainers, get_template, wait_until
 from sampan.engine.deploys.jobs import ChangeJobs
@@ -29,7 +29,7 @@ from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.project import COMPLETED_CONDITION, get_service
 from sampan.engine.updates.undo import format_log_lines
 from sampan.errors import Conflict, SampanError
-from sampan.lib.labels import COMPOSE_PREFIX
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
 from sampan.wire.projects.replacement import DataRollbackRequest
 

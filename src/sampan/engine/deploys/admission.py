@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from sampan.engine.causes import get_current_cause
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.deploys.containers import get_template
@@ -21,9 +21,9 @@ from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.project import get_service
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import DOMAIN
 from sampan.network.model import HOST
 from sampan.wire.containers import CreateRequest, NetworkingRequest
+from sampan.wire.extensions.labels import DOMAIN
 from sampan.wire.projects.deploys import (
     ChangeDriver,
     DeployRequest,
@@ -150,7 +150,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
             await self.workers.run(check_devices, old, new)
         elif not is_exact:
             warnings += planned.warnings
-        # A service keeps the newer tag that an automatic update gave it (kept_tags.py).
+        # A service keeps the newer tag that an automatic update gave it (retained_tags.py).
         if is_exact or (template.ImageId and new.image_name == config.Image):
             return member
         config = replace(template.Config, Image=new.image_name)

@@ -8,8 +8,8 @@ runs the steps itself (compose/apply/conditions.py).
 import asyncio
 import time
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.containers import POLL_INTERVAL_S
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service

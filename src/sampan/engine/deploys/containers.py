@@ -9,18 +9,18 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.execs import Execs
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, Container
 from sampan.engine.containers.run.remove import RemovalInProgress
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.engine.deploys.references import list_shared, rewrite_shared
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotFound, NotModified
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.wire.containers import CreateRequest
 from sampan.wire.execs import ExecCreate, ExecStart
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.projects.deploys import ContainerTemplate, TargetContainer, TargetService
 from sampan.wire.stdcopy import Demultiplexer
 

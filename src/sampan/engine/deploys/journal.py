@@ -13,8 +13,8 @@ import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.model import VERSION, ChangeIntent, ChangeProgress
 from sampan.engine.deploys.outcome import ReplicaStatus, finalize_entry, settle_earlier
@@ -26,9 +26,9 @@ from sampan.engine.updates.project import get_service
 from sampan.errors import Conflict, Unsupported
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.projects.replacement import ChangeState, ProjectChange
 
 # A restarted container that has run this long is not in a restart loop.

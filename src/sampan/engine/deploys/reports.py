@@ -8,8 +8,8 @@ from collections.abc import Iterable
 
 from msgspec import field
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.journal import ChangeJournal, is_working
 from sampan.engine.deploys.outcome import list_partially_applied
 from sampan.engine.deploys.rollback_choice import drop_reverted
@@ -26,8 +26,8 @@ from sampan.engine.updates.outcomes import get_history_name
 from sampan.engine.updates.project import list_awaited
 from sampan.lib.go import gotime
 from sampan.lib.ids import shorten_id
-from sampan.lib.labels import UPDATE_SETTING
 from sampan.lib.units import NANOS
+from sampan.wire.extensions.labels import UPDATE_SETTING
 from sampan.wire.projects.deploys import ReleaseView
 from sampan.wire.projects.replacement import ChangeState, JobVersion, ProjectChange
 from sampan.wire.recorder.commands import join_command

@@ -11,8 +11,8 @@ from graphlib import CycleError, TopologicalSorter
 from msgspec import Struct
 from msgspec.structs import replace
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.containers import CONFIG_HASH_LABEL
 from sampan.engine.deploys.jobs import replace_image
 from sampan.engine.deploys.journal import ChangeJournal
@@ -29,9 +29,9 @@ from sampan.engine.updates.differences import UNCHANGED, describe_differences
 from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.project import get_service, list_awaited, parse_dependencies
 from sampan.errors import Conflict, NotFound
-from sampan.lib.labels import COMPOSE_PREFIX, read_labels
 from sampan.oci.digest import Digest
 from sampan.wire.containers import NetworkingRequest
+from sampan.wire.extensions.labels import COMPOSE_PREFIX, read_labels
 from sampan.wire.projects.deploys import (
     ContainerTemplate,
     DeployTarget,

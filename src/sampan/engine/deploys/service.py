@@ -16,8 +16,8 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.causes import caused_by_client
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.actions import StepActions
 from sampan.engine.deploys.admission import ChangeAdmission
 from sampan.engine.deploys.containers import wait_until

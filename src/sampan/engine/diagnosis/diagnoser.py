@@ -13,12 +13,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from sampan.engine.containers.create.ports import list_port_requests
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import HEALTH_STARTING, Container, MountPoint
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.diagnosis.credentials import CredentialChanges
 from sampan.engine.diagnosis.environment import (
     LOOPBACK_HOSTS,

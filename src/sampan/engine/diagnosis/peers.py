@@ -8,7 +8,7 @@ from sampan.engine.containers.kinds import ORDINARY, SERVICE_LABEL, TASK
 from sampan.engine.containers.record import Container
 from sampan.engine.diagnosis.environment import LOOPBACK_HOSTS, HostReference
 from sampan.engine.diagnosis.evidence import PeerEvidence
-from sampan.lib.labels import COMPOSE_PREFIX
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 DEFAULT_BRIDGE = "bridge"
 _COMPLETED = "service_completed_successfully"

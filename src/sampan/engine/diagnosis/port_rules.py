@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from sampan.engine.diagnosis.evidence import ContainerEvidence, Explanation
 from sampan.wire.recorder.commands import join_command
-from sampan.wire.recorder.wording import format_rough_duration
+from sampan.wire.recorder.formatting import format_rough_duration
 
 
 def _format_mapping(evidence: ContainerEvidence, host_port: int, container_port: int) -> str:

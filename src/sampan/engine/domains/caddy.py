@@ -25,7 +25,7 @@ from sampan.engine.domains.reloads import holding_connections
 from sampan.engine.domains.targets import WEB_PORTS
 from sampan.engine.domains.upstreams import RELOADING_LINK, make_readable_directory
 from sampan.errors import Unavailable
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
 from sampan.linux import libc
@@ -76,7 +76,7 @@ class Caddy:
 
     def inspect_program(self) -> CaddyProgram:
         """Return the installed Caddy's version. Raises Unavailable."""
-        program = _get_program(needs.CADDY)
+        program = _get_program(dependencies.CADDY)
         key = f"{program} {Path(program).stat().st_mtime_ns}"
         if key not in self._versions:
             match = re.match(r"v?(\d+)\.(\d+)", self._run("version"))
@@ -145,7 +145,11 @@ class Caddy:
         The output goes to a file, which a started Caddy keeps open. Raises CaddyRefused, or
         Unavailable on a timeout or a missing program.
         """
-        program = [_get_program(needs.SETPRIV), *_AS_NOBODY, _get_program(needs.CADDY)]
+        program = [
+            _get_program(dependencies.SETPRIV),
+            *_AS_NOBODY,
+            _get_program(dependencies.CADDY),
+        ]
         environment = {
             name: os.environ[name] for name in _INHERITED_ENV_NAMES if name in os.environ
         }
@@ -188,7 +192,7 @@ def _find_reason(output: str) -> str:
     return next(plain, output.strip().rpartition("\n")[2]).removeprefix("Error: ")
 
 
-def _get_program(dependency: needs.HostDependency) -> str:
+def _get_program(dependency: dependencies.HostDependency) -> str:
     """Return the path of a required program. Raises Unavailable if it is missing."""
     if not (program := dependency.find()):
         raise Unavailable(f"{dependency.name} is missing", hint=dependency.hint())

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from msgspec import field
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import find_network_owner
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.domains.caddy import NOBODY, make_caddy_directory
 from sampan.engine.domains.replicas import (
     SiteReplica,

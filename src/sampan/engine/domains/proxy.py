@@ -26,22 +26,22 @@ from sampan.engine.containers.record import Container
 from sampan.engine.domains.caddy import CANDIDATE_FILE, Caddy, CaddyRefused
 from sampan.engine.domains.caddyfile import HOME, CaddyProgram, find_snippet_line, render_caddyfile
 from sampan.engine.domains.certificates import CertificateReader
-from sampan.engine.domains.guarded_paths import (
+from sampan.engine.domains.conntrack import ConntrackTimeoutRule
+from sampan.engine.domains.custom_files import CustomDomainFiles, UnusableSnippet
+from sampan.engine.domains.orders import OrderState, list_backing_off, should_defer_reload
+from sampan.engine.domains.protected_paths import (
     GuardedPath,
     plan_protected_paths,
     read_protected_paths,
     write_protected_paths,
 )
-from sampan.engine.domains.orders import OrderState, list_backing_off, should_defer_reload
-from sampan.engine.domains.own_files import CustomDomainFiles, UnusableSnippet
 from sampan.engine.domains.routes import group_by_domain, list_routes
 from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.sites import ContainersByDomain, DomainSite, SiteFiles, Sites, plan_sites
 from sampan.engine.domains.snippet_checks import explain_bypassed_restriction
-from sampan.engine.domains.tracking import ConntrackTimeoutRule
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.domain_names import is_valid_punycode
+from sampan.wire.extensions.domain_names import is_valid_punycode
 
 _ERROR_LOCATION = re.compile(
     rf"(?:,? at )?{HOME}/{CANDIDATE_FILE}:(\d+)(?: - Error during parsing)?(?::? )?"

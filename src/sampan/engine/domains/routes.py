@@ -8,15 +8,20 @@ from msgspec import Struct
 
 from sampan.engine.containers.create.ports import list_exposed
 from sampan.engine.containers.record import Container
-from sampan.lib.domain_names import PROTOCOLS, normalize_hostnames, normalize_login, parse_domains
-from sampan.lib.labels import (
+from sampan.wire.containers import ContainerConfig, HostSettings
+from sampan.wire.extensions.domain_names import (
+    PROTOCOLS,
+    normalize_hostnames,
+    normalize_login,
+    parse_domains,
+)
+from sampan.wire.extensions.labels import (
     DOMAIN,
     DOMAIN_KEEPALIVE,
     DOMAIN_LOGIN,
     DOMAIN_PROTOCOL,
     DOMAIN_REDIRECT,
 )
-from sampan.wire.containers import ContainerConfig, HostSettings
 
 
 class DomainRoute(Struct, frozen=True):

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.domains.certificates import CertificateReader, CertificateState
 from sampan.engine.domains.dispatch import Dispatch
 from sampan.engine.domains.proxy import DomainProxy, DomainSiteProblem

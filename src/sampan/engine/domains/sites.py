@@ -10,9 +10,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.domains.guarded_paths import GuardedPath
+from sampan.engine.domains.protected_paths import GuardedPath
 from sampan.engine.domains.routes import list_redirects, list_routes
-from sampan.lib.domain_names import PROTOCOLS
+from sampan.wire.extensions.domain_names import PROTOCOLS
 
 
 class SiteFiles(Struct, frozen=True):

@@ -30,8 +30,12 @@ from sampan.engine.domains.routes import (
     list_tcp_ports,
 )
 from sampan.errors import Conflict, InvalidArgument, Unavailable
-from sampan.lib.domain_names import parse_domains
-from sampan.lib.labels import (
+from sampan.lib.dependencies import CADDY
+from sampan.linux.privileges import read_privileges
+from sampan.linux.sysctl import read_sysctl
+from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort
+from sampan.wire.extensions.domain_names import parse_domains
+from sampan.wire.extensions.labels import (
     COMPOSE_PREFIX,
     DOMAIN,
     DOMAIN_KEEPALIVE,
@@ -40,10 +44,6 @@ from sampan.lib.labels import (
     find_misplaced_access_label,
     read_labels,
 )
-from sampan.lib.needs import CADDY
-from sampan.linux.privileges import read_privileges
-from sampan.linux.sysctl import read_sysctl
-from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort
 
 WEB_PORTS = (80, 443)
 SLOTS = range(920, 984)  # unassigned, except for a few on 127.0.0.1

@@ -15,8 +15,8 @@ from sampan.engine.domains.replicas import is_listening
 from sampan.engine.domains.routes import DomainRoute, list_routes
 from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute
 from sampan.engine.domains.targets import find_upstream
-from sampan.lib.domain_names import PROTOCOLS
-from sampan.lib.labels import DOMAIN_PROTOCOL
+from sampan.wire.extensions.domain_names import PROTOCOLS
+from sampan.wire.extensions.labels import DOMAIN_PROTOCOL
 
 _HANDSHAKE_TIMEOUT_S = 1.0
 _RETRY_INTERVAL_S = 60.0  # between probes of an unresponsive container

@@ -29,7 +29,7 @@ from sampan.oci.reference import (
     Reference,
     parse_reference,
 )
-from sampan.store.image_clearing import RemovalResult
+from sampan.store.image_batch_removal import RemovalResult
 from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser

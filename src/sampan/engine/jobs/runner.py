@@ -19,23 +19,23 @@ from msgspec.structs import replace
 from sampan.engine.causes import JOB, caused_by
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.kinds import PROJECT_LABEL
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.jobs.spec import DEFAULT_RUN_HISTORY_LIMIT, JOB_LABEL_PREFIX
 from sampan.engine.jobs.store import JobRecord, JobStore
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.clock import CLOCK_CHECK_NS, Clock, correct_due_time
 from sampan.lib.ids import ContainerId, random_id, shorten_id
-from sampan.lib.labels import ALERTS, read_labels
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunCause, RunExitCode
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
-from sampan.wire.recorder.wording import format_rough_duration
+from sampan.wire.extensions.labels import ALERTS, read_labels
+from sampan.wire.recorder.formatting import format_rough_duration
 
 log = logging.getLogger(__name__)
 

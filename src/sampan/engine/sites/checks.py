@@ -18,9 +18,9 @@ from sampan.engine.containers.record import Container
 from sampan.engine.domains.routes import DomainRoute, list_routes
 from sampan.engine.domains.targets import WEB_PORTS, find_upstream
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.labels import DOMAIN_CHECK
 from sampan.linux.namespaces import enter_netns_at
 from sampan.network.model import HOST
+from sampan.wire.extensions.labels import DOMAIN_CHECK
 
 RESPONSE_TIMEOUT_S = 10.0
 _BODY_DRAIN_TIMEOUT_S = 1.0  # read the rest, so that the server sees no broken pipe

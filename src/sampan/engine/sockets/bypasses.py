@@ -1,7 +1,7 @@
 """Find bypasses of a container's restricted socket that earlier versions accepted.
 
 A new container with a bypass is rejected. An existing container is exempt (`exemptions.py`),
-because its owner depends on it. The bypasses that were always rejected are in `reach.py`.
+because its owner depends on it. The bypasses that were always rejected are in `reachability.py`.
 """
 
 import os
@@ -12,12 +12,17 @@ from msgspec import Struct
 
 from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.record import Container
-from sampan.engine.sockets.reach import find_exposing_mount, select_sockets
+from sampan.engine.sockets.reachability import find_exposing_mount, select_sockets
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import MISPLACED, SOCKET, list_misspelled_socket_keys, read_labels
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 from sampan.wire.containers import HostSettings
+from sampan.wire.extensions.labels import (
+    MISPLACED,
+    SOCKET,
+    list_misspelled_socket_keys,
+    read_labels,
+)
 
 KIND_SPELLING = "spelling"
 KIND_MISPLACED = "place"

@@ -18,11 +18,11 @@ from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.sockets.exemptions import SocketExemptions
 from sampan.engine.sockets.listening import SocketAccess, SocketListeners
-from sampan.engine.sockets.reach import check_unreachable, select_sockets
+from sampan.engine.sockets.reachability import check_unreachable, select_sockets
 from sampan.errors import SystemFailed
-from sampan.lib.labels import CONTAINER, SOCKET, check_labels
 from sampan.lib.log import fields
 from sampan.wire.containers import CreateRequest
+from sampan.wire.extensions.labels import CONTAINER, SOCKET, check_labels
 
 log = logging.getLogger(__name__)
 

@@ -17,19 +17,20 @@ from pathlib import Path
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.containers.create.explicit_settings import SHORT_ID
 from sampan.engine.containers.create.host_binds import DOCKER_SOCKETS
 from sampan.engine.containers.create.mounts import MountPlan, plan_mounts
-from sampan.engine.containers.create.own_settings import SHORT_ID
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.kinds import JOB_RUN, PROJECT_LABEL, RESTORE_TEST, SERVICE_LABEL, TASK
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.sockets import bypasses
 from sampan.engine.sockets.bypasses import BypassCheckInput, SocketBypass, SocketBypassRejected
-from sampan.engine.sockets.reach import select_sockets
+from sampan.engine.sockets.reachability import select_sockets
 from sampan.lib.ids import shorten_id
-from sampan.lib.labels import (
+from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
+from sampan.wire.extensions.labels import (
     COMPOSE_PREFIX,
     MISPLACED,
     SOCKET,
@@ -37,7 +38,6 @@ from sampan.lib.labels import (
     list_misspelled_socket_keys,
     read_labels,
 )
-from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
 from sampan.wire.recorder.commands import join_command
 
 _CONFIG_FILES_LABEL = f"{COMPOSE_PREFIX}project.config_files"

@@ -21,8 +21,8 @@ from sampan.engine.sockets.listening import SocketAccess, SocketListeners
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, SampanError, SystemFailed
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.labels import SOCKET_LEVELS, normalize_word
 from sampan.lib.log import fields
+from sampan.wire.extensions.labels import SOCKET_LEVELS, normalize_word
 
 log = logging.getLogger(__name__)
 

@@ -10,12 +10,12 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import LOCK_TIMEOUT_S
 from sampan.engine.containers.run.dependencies import group_in_stop_order
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.run_resources import gather_all
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.trash.rules import (
     CONTAINER,
     NETWORK,

@@ -10,8 +10,8 @@ import msgspec
 from sampan.engine.containers.kinds import choose_kind
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import TRASH, normalize_duration, read_labels
 from sampan.lib.units import NANOS, parse_size_bytes
+from sampan.wire.extensions.labels import TRASH, normalize_duration, read_labels
 
 CONTAINER = "container"
 VOLUME = "volume"

@@ -40,12 +40,12 @@ from sampan.lib.units import NANOS, format_human_size
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
-from sampan.volumes.folders import remove_directory
+from sampan.volumes.directories import remove_directory
 from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
-# Entries in one commit: it must fit into the log's reserve (lib/sqlitespare.py).
+# Entries in one commit: it must fit into the log's reserve (lib/sqlite_reserve.py).
 _DELETE_BATCH_SIZE = 16
 _MIN_CLOCK_STEP_NS = 10 * NANOS
 _FREE_INODE_DIVISOR = 50  # 1/50 of the inodes must remain free

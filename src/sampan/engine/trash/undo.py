@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from sampan.engine.containers import record
 from sampan.engine.containers.create.names import check_name
 from sampan.engine.containers.kinds import HIDDEN_BY_UPDATE
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.trash import rules
 from sampan.engine.trash.name_conflicts import NameConflictResolver
@@ -30,9 +30,9 @@ from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.go import gotime
 from sampan.lib.ids import shorten_id
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.network.model import LocalNetwork
 from sampan.volumes.model import LocalVolume
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkView
 from sampan.wire.trash import TrashItem, TrashReport

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates import outcomes
 from sampan.engine.updates.history import ProjectHistories

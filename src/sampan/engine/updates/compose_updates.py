@@ -35,16 +35,16 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.create import CreatedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.io import injected
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, ROLE_REVERTED, Container
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.policy import ReplacePolicy, read_policy
 from sampan.engine.updates.readiness import UpdateCancelled, check_not_cancelled
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import ContainerId, shorten_id
-from sampan.lib.labels import COMPOSE_PREFIX, UPDATE_SETTING, read_labels
 from sampan.wire.containers import CreateRequest, HostSettings
+from sampan.wire.extensions.labels import COMPOSE_PREFIX, UPDATE_SETTING, read_labels
 from sampan.wire.projects.replacement import AUTO_UPDATE
 
 IDLE_TIMEOUT_S = 30.0  # without a Compose call about the project

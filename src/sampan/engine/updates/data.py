@@ -1,7 +1,7 @@
 """Find the data that an update may change, and snapshot it.
 
 Before a stop-first update, each volume or bind mount that no other running container can write gets
-a snapshot; set_back.py decides whether a failure reverts to it. With `snapshot: true`, shared data
+a snapshot; revert.py decides whether a failure reverts to it. With `snapshot: true`, shared data
 and the dependencies' data get one too, for `rollback --with-data` (data_rollback.py).
 """
 
@@ -11,20 +11,20 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import map_dependencies
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.policy import read_policy
 from sampan.errors import Conflict, NotFound, SystemFailed
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.store.trees.tree_copy import Progress
-from sampan.volumes.folders import remove_directory
+from sampan.volumes.directories import remove_directory
+from sampan.volumes.location_snapshots import LocationSnapshots, SnapshotObstacle, expire_snapshots
 from sampan.volumes.mount_sources import DataLocation
-from sampan.volumes.place_snapshots import LocationSnapshots, SnapshotObstacle, expire_snapshots
 from sampan.volumes.store import VolumeStore
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 log = logging.getLogger(__name__)
 

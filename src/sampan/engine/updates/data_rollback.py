@@ -17,10 +17,10 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.claims.users import affects_sources
 from sampan.engine.containers.kinds import PROJECT_LABEL
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import group_in_stop_order
 from sampan.engine.containers.spec.mounts import check_mounted_files
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.outcomes import can_revert, is_failure_of
 from sampan.engine.updates.project import ProjectReplicas
@@ -30,8 +30,8 @@ from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
+from sampan.volumes.location_snapshots import LocationReplaced
 from sampan.volumes.mount_sources import DataLocation
-from sampan.volumes.place_snapshots import LocationReplaced
 from sampan.volumes.snapshots import VolumeSnapshot, make_replaced_name
 from sampan.wire.projects.replacement import (
     DataResult,

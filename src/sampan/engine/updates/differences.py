@@ -5,8 +5,8 @@ import re
 from msgspec.structs import asdict, replace
 
 from sampan.lib.ids import shorten_id
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.wire.containers import CreateRequest
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.projects.replacement import ReplacedContainer
 
 UNCHANGED = "recreated"

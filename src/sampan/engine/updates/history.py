@@ -20,8 +20,8 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.kinds import PROJECT_LABEL
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
 from sampan.engine.updates.changes import (

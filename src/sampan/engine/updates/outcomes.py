@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import describe_volume
-from sampan.lib.labels import COMPOSE_PREFIX
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.projects.replacement import DataOutcome, DataResult, FailedUpdate
 from sampan.wire.recorder.commands import join_command
 

@@ -11,9 +11,9 @@ from sampan.engine.containers.record import Container, NetworkMembership
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import UPDATE_SETTING
 from sampan.lib.units import NANOS
 from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
+from sampan.wire.extensions.labels import UPDATE_SETTING
 
 DEFAULT_READY_TIMEOUT_S = 60.0
 # Many programs can use these at once. Others, such as USB sticks and tuners, may serve only one.

@@ -6,8 +6,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.labels import read_labels
 from sampan.wire.containers import CreateRequest
+from sampan.wire.extensions.labels import read_labels
 from sampan.wire.projects.replacement import MountPreview, UpdatePreview
 
 

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.features import Features
 from sampan.engine.containers.io.logs import ContainerLogs, LogSelection
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.health import HealthChecks
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.readiness.check import (
     Readiness,
     ReadinessEvidence,

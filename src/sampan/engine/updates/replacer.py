@@ -4,7 +4,7 @@
     stop-first  create -> finish requests -> stop the old one -> snapshot -> start behind a gate
                 -> ready -> open the gate -> COMMIT -> remove the old one
 
-The records are the journal. Before the commit (handover.py) the new container has a `succession`,
+The records are the journal. Before the commit (cutover.py) the new container has a `succession`,
 after it the old one; either way that container is hidden from lists and is the one to be removed.
 So `recover` needs nothing else to undo or complete what a killed daemon began. A replacement
 continues when its caller is cancelled.
@@ -24,19 +24,19 @@ from msgspec.structs import replace
 from sampan.engine.causes import caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.create.create import Creator, PlannedContainer
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, ReplacementState
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper, choose_stop_signal
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.containers import describe_mount, plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.domains.replicas import has_listener
 from sampan.engine.readiness.check import ReadinessEvidence, list_listening_ports
+from sampan.engine.updates.cutover import ContainerCutover
 from sampan.engine.updates.drain import IDLE_S
 from sampan.engine.updates.gate import UpdateGate
-from sampan.engine.updates.handover import ContainerCutover
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
@@ -62,10 +62,10 @@ from sampan.errors import (
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, shorten_id
-from sampan.lib.labels import read_labels
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.wire.containers import CreateRequest
+from sampan.wire.extensions.labels import read_labels
 from sampan.wire.projects.replacement import InjectedFile
 
 log = logging.getLogger(__name__)

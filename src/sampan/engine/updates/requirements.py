@@ -13,8 +13,8 @@ from sampan.engine.containers.record import Container, ReplacementState
 from sampan.engine.domains.routes import list_routes
 from sampan.engine.readiness.check import ProbeTarget, ReadinessRequirements, select_probes
 from sampan.engine.sites.checks import CheckedRoute, add_checks, find_probe_address
-from sampan.lib.labels import TRASH
 from sampan.network.model import HOST
+from sampan.wire.extensions.labels import TRASH
 
 
 def make_probe_target(container: Container, owner: Container) -> ProbeTarget:

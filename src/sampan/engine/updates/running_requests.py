@@ -19,9 +19,9 @@ from collections.abc import Collection
 from contextlib import AbstractContextManager
 from pathlib import Path
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import find_network_owner
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.domains.replicas import has_listener
 from sampan.engine.updates.drain import open_tap, read_segments
 from sampan.engine.updates.gate import UpdateGate, has_own_network

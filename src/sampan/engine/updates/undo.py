@@ -14,12 +14,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.io.logs import ContainerLogs, LogSelection
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_REVERTED, ROLE_STOP_FIRST, Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.symptoms import SymptomKind, find_symptom
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.changed_data import ChangedData, UnsettledData
 from sampan.engine.updates.gate import UpdateGate
 from sampan.engine.updates.history import ProjectHistories
@@ -35,7 +35,7 @@ from sampan.engine.updates.outcomes import (
 )
 from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.readiness import ReadinessWatch, UpdateCancelled, check_not_cancelled
-from sampan.engine.updates.set_back import DataReverter
+from sampan.engine.updates.revert import DataReverter
 from sampan.errors import Conflict, NotFound, NotModified, SampanError, SystemFailed
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.wire.projects.replacement import DataOutcome, DataResult, FailedUpdate

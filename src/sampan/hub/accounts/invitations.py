@@ -21,8 +21,8 @@ from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.token_callers import find_caller
 from sampan.hub.accounts.users import Account, Principal
+from sampan.hub.audit.actors import get_actor
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.audit.senders import get_actor
 from sampan.hub.db.rows import get_record, make_record
 from sampan.hub.db.schema import namespaces
 

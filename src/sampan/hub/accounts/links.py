@@ -18,8 +18,8 @@ from sampan.errors import NotFound
 from sampan.hub.accounts.login_tables import confirmed_addresses, login_links
 from sampan.hub.accounts.passwords import hash_secret, make_secret
 from sampan.hub.accounts.users import Account, find_by_id, set_password
+from sampan.hub.audit.actors import AuditActor, get_actor
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.audit.senders import AuditActor, get_actor
 from sampan.hub.db.rows import get_record
 
 CONFIRM = "confirm"

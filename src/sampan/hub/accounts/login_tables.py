@@ -62,7 +62,7 @@ outside_logins = Table(
     Column("seen_ns", BigInteger, nullable=False),  # when the provider last confirmed the user
     Column("is_gone", Boolean, nullable=False, server_default=false()),  # the account is suspended
     Column("is_warned", Boolean, nullable=False, server_default=false()),  # warning email was sent
-    Column("refresh_token", Text),  # sealed; see company/oidc_refresh.py
+    Column("refresh_token", Text),  # sealed; see sso/oidc_refresh.py
     UniqueConstraint("provider", "account_id"),
     Index("outside_logins_by_account", "account_id"),
 )

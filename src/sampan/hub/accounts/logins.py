@@ -32,8 +32,8 @@ from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.accounts.token_callers import explain_rejection, find_caller, record_token_use
 from sampan.hub.accounts.users import Account, Principal
+from sampan.hub.audit.actors import AuditActor, get_actor
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.audit.senders import AuditActor, get_actor
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.structs import Collaborator
 

@@ -23,8 +23,8 @@ from sampan.hub.accounts.passwords import ORGANISATION_PREFIX, hash_secret, make
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import organisation_tokens as rows
 from sampan.hub.accounts.users import Account, Principal
+from sampan.hub.audit.actors import get_actor
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.audit.senders import get_actor
 from sampan.hub.db.rows import count_rows, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 

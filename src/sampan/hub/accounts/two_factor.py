@@ -29,8 +29,8 @@ from sampan.hub.accounts.passwords import hash_secret
 from sampan.hub.accounts.signing import BadSignedToken, Signer
 from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.accounts.users import Account, revoke_sessions
+from sampan.hub.audit.actors import AuditActor
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.audit.senders import AuditActor
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.log import fields

@@ -9,7 +9,7 @@ from sampan.hub.accounts import access_tokens, organisations, two_factor, users
 from sampan.hub.accounts.logins import LoginAttempt
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.two_factor import WrongCode
-from sampan.hub.api import shapes
+from sampan.hub.api import serializers
 from sampan.hub.api.calls import ApiCall, Json, make_json_response, parse_time_ns
 
 
@@ -101,19 +101,19 @@ async def log_out(call: ApiCall) -> Json:
 
 
 async def get_own_account(call: ApiCall) -> Json:
-    return shapes.describe_account(call.require_account(), include_private=True)
+    return serializers.describe_account(call.require_account(), include_private=True)
 
 
 def list_own_organisations(call: ApiCall, connection: Connection) -> Json:
     memberships = organisations.list_for_account(connection, call.require_account().id)
     return call.paginate(
-        [organisation for organisation, _ in memberships], shapes.describe_organisation
+        [organisation for organisation, _ in memberships], serializers.describe_organisation
     )
 
 
 def get_profile(call: ApiCall, connection: Connection) -> Json:
     account = users.get(connection, call.get_path_param("username"))
-    return shapes.describe_account(
+    return serializers.describe_account(
         account, include_private=call.caller.id == account.id or call.caller.is_admin
     )
 
@@ -134,7 +134,7 @@ def list_tokens(call: ApiCall, connection: Connection) -> Json:
     account = call.require_account(scope=TokenScope.ADMIN)
     paging = call.parse_paging()
     tokens, count, active = access_tokens.list_tokens(connection, account.id, **paging.window)
-    rows = [shapes.describe_access_token(token, account) for token in tokens]
+    rows = [serializers.describe_access_token(token, account) for token in tokens]
     return call.page(paging, count, rows, active_count=active)
 
 
@@ -150,7 +150,7 @@ def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Jso
         parent_id=call.caller.token_id,
         repositories=given.repositories,
     )
-    return shapes.describe_access_token(token, account, value=value)
+    return serializers.describe_access_token(token, account, value=value)
 
 
 def create_legacy_token(call: ApiCall, connection: Connection, given: _LegacyToken) -> Json:
@@ -161,7 +161,7 @@ def create_legacy_token(call: ApiCall, connection: Connection, given: _LegacyTok
 def get_token(call: ApiCall, connection: Connection) -> Json:
     account = call.require_account(scope=TokenScope.ADMIN)
     token = access_tokens.get(connection, account.id, call.get_path_param("uuid"))
-    return shapes.describe_access_token(token, account)
+    return serializers.describe_access_token(token, account)
 
 
 def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:

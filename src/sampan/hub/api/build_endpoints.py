@@ -8,7 +8,7 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.api.calls import ApiCall, Json
-from sampan.hub.api.shapes import format_time
+from sampan.hub.api.serializers import format_time
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.manual import start_builds
 from sampan.hub.automation.builds.queue import AutomatedBuild

@@ -11,7 +11,7 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import invitations, organisations, users
 from sampan.hub.accounts.invitations import Invitation
 from sampan.hub.accounts.organisations import Organisation
-from sampan.hub.api import shapes
+from sampan.hub.api import serializers
 from sampan.hub.api.calls import ApiCall, Json, make_json_response
 
 MAX_INVITEES = 50
@@ -33,7 +33,7 @@ def _describe(invitation: Invitation) -> Json:
         "org": invitation.organisation,
         "team": invitation.link.team,
         "role": invitation.link.role,
-        "created_at": shapes.format_time(invitation.link.created_ns),
+        "created_at": serializers.format_time(invitation.link.created_ns),
     }
 
 

@@ -1,7 +1,7 @@
 """The OpenAPI description of the HTTP API, generated from the route table. Pure.
 
 Served at /api/openapi.json. Describes each path's parameters and responses; the fields of the
-objects are those of Docker's hub (shapes.py).
+objects are those of Docker's hub (serializers.py).
 """
 
 import re

@@ -15,9 +15,13 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisations, teams, users
 from sampan.hub.accounts.invitations import parse_role
 from sampan.hub.accounts.teams import Team
-from sampan.hub.api import shapes
+from sampan.hub.api import serializers
 from sampan.hub.api.calls import ApiCall, Json
-from sampan.hub.automation.handover import HandoverChoice, change_member, change_two_factor_required
+from sampan.hub.automation.ownership_transfer import (
+    HandoverChoice,
+    change_member,
+    change_two_factor_required,
+)
 
 
 class _TeamBody(msgspec.Struct, frozen=True):
@@ -38,7 +42,7 @@ class _OrganisationBody(msgspec.Struct, frozen=True):
 
 
 def get_organisation(call: ApiCall, connection: Connection) -> Json:
-    return shapes.describe_organisation(
+    return serializers.describe_organisation(
         organisations.get(connection, call.get_path_param("org_name"))
     )
 
@@ -65,7 +69,7 @@ def list_members(call: ApiCall, connection: Connection) -> Json:
         if search in f"{member.name} {member.full_name} {member.email}".lower()
         and (not role or member.role.value == role)
     ]
-    return call.paginate(members, shapes.describe_member)
+    return call.paginate(members, serializers.describe_member)
 
 
 def export_members(call: ApiCall, connection: Connection) -> web.Response:
@@ -110,7 +114,7 @@ def set_member(call: ApiCall, connection: Connection, given: _RoleBody) -> Json:
     organisation = call.require_ownership(connection)
     change_member(connection, organisation, name, role, parse_automation_choice(call))
     members = organisations.list_members(connection, organisation.id)
-    return shapes.describe_member(next(member for member in members if member.name == name))
+    return serializers.describe_member(next(member for member in members if member.name == name))
 
 
 def remove_member(call: ApiCall, connection: Connection) -> None:
@@ -126,14 +130,14 @@ def remove_member(call: ApiCall, connection: Connection) -> None:
 
 def list_teams(call: ApiCall, connection: Connection) -> Json:
     all_teams = teams.list_teams(connection, call.require_membership(connection)[0].id)
-    return call.paginate(all_teams, shapes.describe_team)
+    return call.paginate(all_teams, serializers.describe_team)
 
 
 def create_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
     team = teams.create(
         connection, call.require_ownership(connection), given.name or "", given.description or ""
     )
-    return shapes.describe_team(team)
+    return serializers.describe_team(team)
 
 
 def _get_team(call: ApiCall, connection: Connection) -> Team:
@@ -143,7 +147,7 @@ def _get_team(call: ApiCall, connection: Connection) -> Team:
 
 
 def get_team(call: ApiCall, connection: Connection) -> Json:
-    return shapes.describe_team(_get_team(call, connection))
+    return serializers.describe_team(_get_team(call, connection))
 
 
 def edit_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
@@ -153,7 +157,9 @@ def edit_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
     fallback = "" if call.request.method == "PUT" else team.description
     description = fallback if given.description is None else given.description
     teams.edit(connection, team, name=name, description=description)
-    return shapes.describe_team(teams.get(connection, call.require_ownership(connection), name))
+    return serializers.describe_team(
+        teams.get(connection, call.require_ownership(connection), name)
+    )
 
 
 def remove_team(call: ApiCall, connection: Connection) -> None:

@@ -7,7 +7,7 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisation_tokens as tokens
 from sampan.hub.accounts.limits import RepositoryLimit, make_limits
 from sampan.hub.accounts.permissions import TokenScope
-from sampan.hub.api import shapes
+from sampan.hub.api import serializers
 from sampan.hub.api.calls import ApiCall, Json, parse_time_ns
 
 PULL_SCOPE = "scope-image-pull"
@@ -61,7 +61,7 @@ def list_tokens(call: ApiCall, connection: Connection) -> Json:
         connection, call.require_ownership(connection), **paging.window
     )
     return call.page(
-        paging, count, map(shapes.describe_organisation_token, listed_tokens), total=count
+        paging, count, map(serializers.describe_organisation_token, listed_tokens), total=count
     )
 
 
@@ -75,12 +75,12 @@ def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Jso
         description=given.description,
         expires_ns=parse_time_ns(given.expires_at or "", "expires_at") or None,
     )
-    return shapes.describe_organisation_token(token, value=value)
+    return serializers.describe_organisation_token(token, value=value)
 
 
 def get_token(call: ApiCall, connection: Connection) -> Json:
     token = tokens.get(connection, call.require_ownership(connection), call.get_path_param("uuid"))
-    return shapes.describe_organisation_token(token)
+    return serializers.describe_organisation_token(token)
 
 
 def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
@@ -92,7 +92,7 @@ def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Js
     token = tokens.edit(
         connection, call.require_ownership(connection), call.get_path_param("uuid"), **changes
     )
-    return shapes.describe_organisation_token(token)
+    return serializers.describe_organisation_token(token)
 
 
 def remove_token(call: ApiCall, connection: Connection) -> None:

@@ -7,7 +7,7 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import teams
 from sampan.hub.accounts.permissions import Level, Right
 from sampan.hub.accounts.repository_access import VisibleRepository, require_readable
-from sampan.hub.api import shapes
+from sampan.hub.api import serializers
 from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.exchange import Paging
 from sampan.hub.repositories import attachments, catalog, edits, moves, tags
@@ -78,7 +78,7 @@ def list_repositories(call: ApiCall, connection: Connection) -> Json:
     )
     sizes = catalog.count_stored_bytes(connection, repositories)
     rows = [
-        shapes.describe_listed_repository(repository, storage_size=sizes[repository.id])
+        serializers.describe_listed_repository(repository, storage_size=sizes[repository.id])
         for repository in repositories
     ]
     return call.page(paging, count, rows)
@@ -110,7 +110,7 @@ def _describe(call: ApiCall, connection: Connection, visible: VisibleRepository)
     size = catalog.count_stored_bytes(connection, [repository])[repository.id]
     immutable = rules.read_immutable(connection, repository.id)
     return {
-        **shapes.describe_listed_repository(repository, storage_size=size),
+        **serializers.describe_listed_repository(repository, storage_size=size),
         "user": repository.namespace,
         "full_description": repository.full_description or None,
         "is_automated": bool(catalog.filter_automated(connection, [repository])),
@@ -180,7 +180,8 @@ def list_tags(call: ApiCall, connection: Connection) -> Json:
     )
     attachments_by_tag = attachments.list_for_tags(connection, repository.id, listed_tags)
     rows = [
-        shapes.describe_tag(repository, tag, attachments_by_tag[tag.name]) for tag in listed_tags
+        serializers.describe_tag(repository, tag, attachments_by_tag[tag.name])
+        for tag in listed_tags
     ]
     return call.page(paging, count, rows)
 
@@ -189,7 +190,7 @@ def get_tag(call: ApiCall, connection: Connection) -> Json:
     repository = call.require_readable(connection).repository
     tag = tags.get_tag(connection, repository.id, repository.path, call.get_path_param("tag"))
     attachments_by_tag = attachments.list_for_tags(connection, repository.id, [tag])
-    return shapes.describe_tag(repository, tag, attachments_by_tag[tag.name])
+    return serializers.describe_tag(repository, tag, attachments_by_tag[tag.name])
 
 
 def remove_tag(call: ApiCall, connection: Connection) -> None:
@@ -207,7 +208,7 @@ def search_repositories(call: ApiCall, connection: Connection) -> Json:
     )
     automated_ids = catalog.filter_automated(connection, repositories)
     rows = [
-        shapes.describe_search_result(repository, automated=repository.id in automated_ids)
+        serializers.describe_search_result(repository, automated=repository.id in automated_ids)
         for repository in repositories
     ]
     return call.page(paging, count, rows)
@@ -221,7 +222,7 @@ def search_index(call: ApiCall, connection: Connection) -> Json:
     repositories, count = catalog.search(connection, call.caller, call.query("q"), limit=int(limit))
     automated_ids = catalog.filter_automated(connection, repositories)
     rows = [
-        shapes.describe_v1_search_result(repository, automated=repository.id in automated_ids)
+        serializers.describe_v1_search_result(repository, automated=repository.id in automated_ids)
         for repository in repositories
     ]
     return {

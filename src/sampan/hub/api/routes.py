@@ -28,7 +28,7 @@ from sampan.hub.api import repository_endpoints as repo
 from sampan.hub.api import rule_endpoints as rule
 from sampan.hub.api import webhook_endpoints as webhook
 from sampan.hub.api.calls import ApiCall, authenticate, make_error_response, make_json_response
-from sampan.hub.audit.senders import identify_actor
+from sampan.hub.audit.actors import identify_actor
 from sampan.hub.services import HubServices
 
 log = logging.getLogger(__name__)

@@ -5,7 +5,7 @@ from sqlalchemy import Connection
 
 from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.api.repository_endpoints import get_repository
-from sampan.hub.retention import rules, tidier
+from sampan.hub.retention import enforcement, rules
 from sampan.hub.retention.retention import RetentionRule, check_rule
 
 
@@ -51,7 +51,7 @@ def set_retention(call: ApiCall, connection: Connection, given: RetentionRule) -
 
 def preview_retention(call: ApiCall, connection: Connection, given: RetentionRule) -> Json:
     """List the tags that a rule would remove and keep now, without changing anything."""
-    verdicts = tidier.preview(
+    verdicts = enforcement.preview(
         connection, call.require_right(connection).repository.id, check_rule(given)
     )
     kept = [

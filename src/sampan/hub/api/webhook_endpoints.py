@@ -8,7 +8,7 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.api.calls import ApiCall, Json
-from sampan.hub.api.shapes import format_time
+from sampan.hub.api.serializers import format_time
 from sampan.hub.automation.rights import choose_webhook_holder
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.deliveries import Delivery

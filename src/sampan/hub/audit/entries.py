@@ -16,7 +16,7 @@ from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, Row, delete, func, insert, select, true, union_all
 
 from sampan.hub.accounts.schema import access_tokens, organisation_tokens
-from sampan.hub.audit.senders import AuditActor, get_actor
+from sampan.hub.audit.actors import AuditActor, get_actor
 from sampan.hub.db.schema import audit_log, namespaces, repositories
 
 # action -> label, description template

@@ -39,7 +39,7 @@ from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.token_callers import find_caller
 from sampan.hub.accounts.users import ANONYMOUS, Principal
-from sampan.hub.audit.senders import identify_actor
+from sampan.hub.audit.actors import identify_actor
 from sampan.hub.auth.credentials import decode_basic, parse_authorization
 from sampan.hub.auth.grants import CreationPolicy, ensure_repository, list_allowed_actions
 from sampan.hub.db.engine import HubDatabase

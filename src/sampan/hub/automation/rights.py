@@ -7,7 +7,7 @@ Each source and webhook has a holder:
     the organisation    that the repository is in: unaffected when a member leaves
 
 The organisation holds all that an owner sets up, and an editor's webhooks. Builds read images, so
-an editor's builds need an owner's consent (handover.py).
+an editor's builds need an owner's consent (ownership_transfer.py).
 """
 
 from sqlalchemy import Connection

@@ -21,6 +21,7 @@ from sampan.hub.automation.addresses import AddressGuard, parse_network
 from sampan.hub.automation.builds import sources
 from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.engine import BuildEngineClient
+from sampan.hub.automation.builds.executor import AutomatedBuildExecutor, BuildTokens
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.polling import Poller, enqueue_matching
 from sampan.hub.automation.builds.queue import Trigger
@@ -28,7 +29,6 @@ from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.runner import BuildRunner
 from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.builds.triggers import InvalidTriggerSignature, PushedRef, parse_trigger
-from sampan.hub.automation.builds.work import AutomatedBuildExecutor, BuildTokens
 from sampan.hub.automation.outgoing import WebhookSender
 from sampan.hub.automation.rights import HolderLostAccess, choose_source_holder, require_holder
 from sampan.hub.automation.sealing import load_sealer

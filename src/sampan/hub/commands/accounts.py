@@ -26,14 +26,14 @@ from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.permissions import OrgRole, TokenScope
-from sampan.hub.automation.handover import (
+from sampan.hub.automation.ownership_transfer import (
     AutomationEntry,
     HandoverChoice,
     change_member,
     change_rights,
     change_two_factor_required,
 )
-from sampan.hub.commands.verbs import (
+from sampan.hub.commands.subcommands import (
     Action,
     Columns,
     ListFormatter,
@@ -43,7 +43,6 @@ from sampan.hub.commands.verbs import (
     make_action,
     print_items,
 )
-from sampan.hub.company import people
 from sampan.hub.config import (
     BadHubUsage,
     HubConfig,
@@ -54,6 +53,7 @@ from sampan.hub.config import (
     parse_size,
 )
 from sampan.hub.db.engine import HubDatabase
+from sampan.hub.sso import identities
 from sampan.hub.tables import open_database
 from sampan.lib.concurrency.workers import Workers
 
@@ -309,7 +309,7 @@ def _disable_two_factor(connection: Connection, args: argparse.Namespace) -> Non
 @make_action
 def _unlink(connection: Connection, args: argparse.Namespace) -> None:
     """Detach the named account from single sign-on."""
-    people.release_account(connection, users.get(connection, args.name))
+    identities.release_account(connection, users.get(connection, args.name))
 
 
 @make_action

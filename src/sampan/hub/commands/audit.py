@@ -6,7 +6,7 @@ import time
 
 from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after
 from sampan.hub.commands import accounts
-from sampan.hub.commands.verbs import set_action
+from sampan.hub.commands.subcommands import set_action
 from sampan.hub.config import make_parser, parse_duration_s
 from sampan.hub.db.engine import HubDatabase
 

@@ -7,7 +7,7 @@ from sqlalchemy import Connection
 
 from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.commands import accounts
-from sampan.hub.commands.verbs import (
+from sampan.hub.commands.subcommands import (
     Columns,
     ListFormatter,
     add_format_flags,

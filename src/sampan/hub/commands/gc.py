@@ -8,7 +8,7 @@ from sampan.hub.config import add_storage_flags, build_config, make_parser
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.gc_settings import read_gc_settings
 from sampan.hub.resources import make_collector, open_storage
-from sampan.hub.retention import tidier
+from sampan.hub.retention import enforcement
 from sampan.lib import log as logs
 
 
@@ -42,7 +42,9 @@ def _collect(args: argparse.Namespace, database: HubDatabase) -> None:
     )
     if args.dry_run and counts.manifests:
         sys.stderr.write("not counted: the images and signatures that only these manifests keep\n")
-    if expired_count := sum(map(len, database.read_now(tidier.list_expired_tags, "").values())):
+    if expired_count := sum(
+        map(len, database.read_now(enforcement.list_expired_tags, "").values())
+    ):
         advice = "`sampan hub rules apply` does"
         sys.stderr.write(
             f"tags that no rule keeps: {expired_count}; this command removes none ({advice})\n"

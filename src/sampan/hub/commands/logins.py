@@ -8,19 +8,19 @@ from collections.abc import Sequence
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts.login_tables import LDAP
 from sampan.hub.commands import accounts
-from sampan.hub.commands.verbs import set_action
-from sampan.hub.company.people import MAX_SUBJECT_LENGTH
-from sampan.hub.company.settings import (
+from sampan.hub.commands.subcommands import set_action
+from sampan.hub.config import add_logins_flag, build_config, make_parser
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.mail.messages import Email
+from sampan.hub.sso.identities import MAX_SUBJECT_LENGTH
+from sampan.hub.sso.settings import (
     LdapSettings,
     LoginSettings,
     MailSettings,
     OidcSettings,
     TeamRule,
 )
-from sampan.hub.company.suspension import list_linked, read_mapped_teams
-from sampan.hub.config import add_logins_flag, build_config, make_parser
-from sampan.hub.db.engine import HubDatabase
-from sampan.hub.mail.messages import Email
+from sampan.hub.sso.suspension import list_linked, read_mapped_teams
 
 
 def logins_entry(argv: list[str]) -> int:
@@ -74,7 +74,7 @@ def _test_mail(settings: MailSettings, to: str) -> None:
 
 def _test_oidc(settings: OidcSettings) -> None:
     """Check that the issuer is an OpenID provider, and print the result."""
-    from sampan.hub.company.oidc import OidcProvider
+    from sampan.hub.sso.oidc import OidcProvider
 
     unused = asyncio.run(OidcProvider(settings).list_unused_scopes())
     _print_result("oidc", f"{settings.issuer} is a provider")
@@ -87,7 +87,7 @@ def _test_oidc(settings: OidcSettings) -> None:
 
 def _test_ldap(settings: LdapSettings, name: str, database: HubDatabase) -> None:
     """Print how many linked accounts the directory still has, and the entry of `name`, if any."""
-    from sampan.hub.company.directory import LdapDirectory
+    from sampan.hub.sso.directory import LdapDirectory
 
     directory = LdapDirectory(settings)
     if not directory.can_list:

@@ -7,7 +7,7 @@ from sqlalchemy import Connection, select
 
 from sampan.hub.accounts.repository_access import RepositoryNotFound
 from sampan.hub.commands import accounts
-from sampan.hub.commands.verbs import (
+from sampan.hub.commands.subcommands import (
     Columns,
     ListFormatter,
     add_format_flags,
@@ -19,7 +19,7 @@ from sampan.hub.config import BadHubUsage, build_config, make_parser, parse_coun
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.hub.repositories.moves import NamespaceNotFound
-from sampan.hub.retention import rules, tidier
+from sampan.hub.retention import enforcement, rules
 from sampan.hub.retention.retention import RetentionRule
 from sampan.hub.v2.repositories import find_id
 
@@ -116,7 +116,7 @@ def _set_retention(args: argparse.Namespace, database: HubDatabase) -> None:
             raise NamespaceNotFound(args.path)
 
     database.write_now(store_rule)
-    expiring = database.read_now(tidier.list_expired_tags, args.path)
+    expiring = database.read_now(enforcement.list_expired_tags, args.path)
     if tag_count := sum(map(len, expiring.values())):
         advice = "`sampan hub rules apply --dry-run` lists them"
         sys.stderr.write(f"tags that the next garbage collection removes: {tag_count} ({advice})\n")
@@ -142,9 +142,9 @@ def _set_immutable(args: argparse.Namespace, database: HubDatabase) -> None:
 def _apply(args: argparse.Namespace, database: HubDatabase) -> None:
     """Remove and print the tags that no retention rule keeps; --dry-run only prints them."""
     if args.dry_run:
-        expiring = database.read_now(tidier.list_expired_tags, args.path)
+        expiring = database.read_now(enforcement.list_expired_tags, args.path)
     else:
-        expiring = tidier.RetentionEnforcer(database, build_config(args).default_quotas).apply(
+        expiring = enforcement.RetentionEnforcer(database, build_config(args).default_quotas).apply(
             args.path
         )
     for path, names in expiring.items():

@@ -29,7 +29,7 @@ from sqlalchemy.exc import DataError, DBAPIError, InterfaceError, OperationalErr
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.lib.concurrency.workers import MAX_WORKERS, Workers
 from sampan.lib.log import fields
-from sampan.lib.sqlitespare import CHECKPOINT_PAGES, ensure_spare_pages, reserve_wal
+from sampan.lib.sqlite_reserve import CHECKPOINT_PAGES, ensure_spare_pages, reserve_wal
 
 log = logging.getLogger(__name__)
 

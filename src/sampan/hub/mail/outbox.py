@@ -16,8 +16,8 @@ from email.message import EmailMessage
 from email.utils import formatdate, make_msgid, parseaddr
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.hub.company.settings import MailSettings, split_server_url
 from sampan.hub.mail.messages import Email
+from sampan.hub.sso.settings import MailSettings, split_server_url
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields

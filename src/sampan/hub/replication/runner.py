@@ -39,7 +39,7 @@ from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import Reference
 from sampan.registry.client import PULL_ACTIONS, PUSH_ACTIONS, Registries, Repository
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.pages import PAGE_SIZE, read_pages
+from sampan.registry.pagination import PAGE_SIZE, read_pages
 from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistrySettings
 

@@ -26,7 +26,7 @@ from sampan.hub.accounts.repository_access import (
 from sampan.hub.accounts.schema import access_tokens, collaborators, organisation_tokens, team_roles
 from sampan.hub.accounts.users import Principal
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.automation import handover
+from sampan.hub.automation import ownership_transfer
 from sampan.hub.automation.rights import can_act, choose_source_holder
 from sampan.hub.db.schema import former_names, namespaces, repositories
 from sampan.hub.v2.repositories import ensure_namespace
@@ -91,7 +91,7 @@ def transfer(
     ensure_namespace(connection, to)  # `library` is open to administrators before it has a row
     if repository.is_private:
         check_private_quota(connection, to, quotas)
-    automations = handover.list_authorized(connection, repository_id=repository.id)
+    automations = ownership_transfer.list_authorized(connection, repository_id=repository.id)
     moved = _move(connection, caller, repository, to, repository.name)
     for path in (repository.path, moved.path):  # in both owners' audit logs
         audit_action(connection, "repo.transfer", path, before=repository.path, to=to)
@@ -105,7 +105,7 @@ def transfer(
     )
     for automation in automations:
         if not can_act(connection, automation.holder, repository.id):
-            handover.hand_over(connection, automation, holder)
+            ownership_transfer.hand_over(connection, automation, holder)
     return moved
 
 

@@ -2,7 +2,7 @@
 
     free     | ............................... | RESERVE_BYTES | the database's own spare pages
     pushes   | accepted                        | refused       |
-    removals | accepted                        | accepted      | accepted (lib/sqlitespare.py)
+    removals | accepted                        | accepted      | accepted (lib/sqlite_reserve.py)
 
 Disk space counts as low when little is left, and for a while after a push was rejected. Content
 deleted during that time is released as under a quota, and collected within minutes (see gc.py)

@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 
 from sqlalchemy import BigInteger, Column, Connection, Integer, Table, delete, select, update
 
+from sampan.hub.audit.actors import AuditActor, get_actor
 from sampan.hub.audit.entries import audit_action, get_repository_path
-from sampan.hub.audit.senders import AuditActor, get_actor
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import make_foreign_key, metadata, repositories, tags

@@ -14,7 +14,7 @@ from sampan.hub.accounts import users
 from sampan.hub.accounts.permissions import Right, decide
 from sampan.hub.accounts.repository_access import read_access_context
 from sampan.hub.automation.builds.queue import BuildStatus
-from sampan.hub.automation.handover import list_automations
+from sampan.hub.automation.ownership_transfer import list_automations
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_sources, builds, webhook_deliveries, webhooks
 from sampan.hub.automation.webhooks.deliveries import DELIVERED, FAILED

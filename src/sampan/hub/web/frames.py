@@ -9,7 +9,7 @@ from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import Right
 from sampan.hub.accounts.repository_access import VisibleRepository
 from sampan.hub.repositories import catalog
-from sampan.hub.web.visit import Page, WebRequest
+from sampan.hub.web.web_request import Page, WebRequest
 
 REPOSITORY_PAGE = "/r/{namespace}/{repository}"
 ORGANISATION_PAGE = "/u/{org_name}"

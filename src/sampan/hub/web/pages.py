@@ -17,7 +17,7 @@ from markdown_it import MarkdownIt
 from markupsafe import Markup
 
 from sampan.hub.accounts.repository_access import HubRepository
-from sampan.lib.look.pages import make_environment
+from sampan.lib.theme.pages import make_environment
 
 FLASH_MESSAGES = {
     "saved": "Saved.",

@@ -15,7 +15,7 @@ from sampan.errors import (
     NotFound,
     SampanError,
 )
-from sampan.hub.automation.handover import AutomationWouldStop
+from sampan.hub.automation.ownership_transfer import AutomationWouldStop
 from sampan.hub.exchange import get_error_status
 from sampan.hub.path_prefix import strip_prefix
 from sampan.hub.services import HubServices
@@ -27,12 +27,12 @@ from sampan.hub.web.views import (
     build_settings,
     builds,
     contents,
-    copies,
+    email_links,
     front,
     invitations,
-    letters,
     login,
     organisations,
+    replication,
     repository,
     repository_settings,
     rules,
@@ -42,7 +42,7 @@ from sampan.hub.web.views import (
     two_factor,
     webhooks,
 )
-from sampan.hub.web.visit import (
+from sampan.hub.web.web_request import (
     Page,
     SignInRequired,
     SiteRoute,
@@ -51,7 +51,7 @@ from sampan.hub.web.visit import (
     WebRequest,
     create_web_request,
 )
-from sampan.lib.look.pages import send_static
+from sampan.lib.theme.pages import send_static
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +63,7 @@ VIEWS: tuple[SiteRoute, ...] = (
     *front.ROUTES,
     *login.ROUTES,
     *account.ROUTES,
-    *letters.ROUTES,
+    *email_links.ROUTES,
     *two_factor.ROUTES,
     *tokens.ROUTES,
     *repository_settings.ROUTES,
@@ -76,7 +76,7 @@ VIEWS: tuple[SiteRoute, ...] = (
     *teams.ROUTES,
     *admin.ROUTES,
     *audit.ROUTES,
-    *copies.ROUTES,
+    *replication.ROUTES,
 )
 REPLAY_WINDOW_S = 1.0
 _CSRF_EXEMPT_PATH = "/logout/company"  # posted by the OpenID provider, which signs it

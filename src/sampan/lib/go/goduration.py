@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
 from sampan.lib.units import NANOS
 
 UNITS_NS = {

@@ -8,7 +8,7 @@ import time
 from datetime import UTC, datetime, timedelta
 
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
 from sampan.lib.units import NANOS
 
 ZERO_TIME = "0001-01-01T00:00:00Z"

@@ -10,7 +10,7 @@ import json
 from typing import Any, Self
 
 from sampan.errors import Internal, Unsupported
-from sampan.lib.needs import NFTABLES
+from sampan.lib.dependencies import NFTABLES
 
 _JSON, _HANDLE = 1 << 4, 1 << 3  # NFT_CTX_OUTPUT_JSON, NFT_CTX_OUTPUT_HANDLE
 

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.linux import libc
 from sampan.linux.net.netlink import Netlink
 
@@ -68,7 +68,7 @@ class Uplink:
             str(self._netns) if argument == "NETNS" else argument
             for argument in _ARGUMENTS[name].split()
         ]
-        setpriv = needs.SETPRIV.find()
+        setpriv = dependencies.SETPRIV.find()
         wrapper = [setpriv, "--pdeathsig", "KILL"] if setpriv else []
         process = await self._on_host(lambda: subprocess.Popen([*wrapper, name, *args]))
         loop = asyncio.get_running_loop()
@@ -103,7 +103,7 @@ async def _wait_for_route(exited: asyncio.Event) -> bool:
 def _explain_failure(failed: list[str]) -> str:
     """Return why there is no egress, given these failures."""
     if not failed:
-        return f"neither pasta nor slirp4netns is installed; {needs.UPLINK.hint()}"
+        return f"neither pasta nor slirp4netns is installed; {dependencies.UPLINK.hint()}"
     if not os.access(TUN, os.R_OK | os.W_OK):
         return f"{TUN} is missing or not accessible to this user"
     return f"{' and '.join(failed)}; see keeper.log in the exec root"

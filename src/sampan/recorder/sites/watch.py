@@ -12,17 +12,16 @@ from datetime import UTC, datetime
 
 from msgspec import Struct, field
 
+from sampan.engine.containers.operation import ContainerOperation, OperationDependencies
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation, OperationDependencies
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.sites.checks import CheckedRoute, list_checked_routes
 from sampan.errors import Unavailable
-from sampan.lib.labels import ALERTS
 from sampan.recorder import facts
 from sampan.recorder.facts import Problem, find_subject, make_command
 from sampan.recorder.problems import is_failing
 from sampan.recorder.settings import RecorderSettings
-from sampan.recorder.sites.judge import MAX_HANDSHAKES, HandshakeBudget, SiteChecker
+from sampan.recorder.sites.checker import MAX_HANDSHAKES, HandshakeBudget, SiteChecker
 from sampan.recorder.sites.requests import RequestLog, RequestTally
 from sampan.recorder.sites.verdicts import (
     UNKNOWN,
@@ -34,7 +33,8 @@ from sampan.recorder.sites.verdicts import (
     list_serving,
 )
 from sampan.recorder.store import RecorderStore
-from sampan.wire.recorder.wording import format_local_time
+from sampan.wire.extensions.labels import ALERTS
+from sampan.wire.recorder.formatting import format_local_time
 
 _REQUEST_LOG_PATH = "domains/caddy/run/requests.log"
 _LAST_REQUEST_MARK = "requests"  # the mark with the time of the last request that was counted

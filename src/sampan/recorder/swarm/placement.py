@@ -16,8 +16,8 @@ from sampan.swarm.scheduler import constraints
 from sampan.swarm.scheduler.resources import Amounts
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.tables import Tables
+from sampan.wire.recorder.formatting import format_bytes
 from sampan.wire.recorder.records import Advice
-from sampan.wire.recorder.wording import format_bytes
 
 
 class UnmetRequirement(Struct, frozen=True):

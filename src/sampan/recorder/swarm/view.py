@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from sampan.recorder.facts import SWARM_FAILURE
 from sampan.recorder.messages import RESOLVED, QueuedMessage
 from sampan.recorder.swarm.alerts import SharedAlerts
-from sampan.recorder.swarm.faults import check_swarm, get_node_name
+from sampan.recorder.swarm.health import check_swarm, get_node_name
 from sampan.recorder.swarm.leader import SWARM_SUBJECT
-from sampan.recorder.swarm.story import extend_node_timeline, extend_service_timeline
+from sampan.recorder.swarm.timeline import extend_node_timeline, extend_service_timeline
 from sampan.recorder.swarm.watch import SendAlert, SwarmHealth
 from sampan.swarm.model import Node, Service
 from sampan.swarm.states import NodeState

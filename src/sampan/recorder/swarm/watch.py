@@ -11,9 +11,9 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from sampan.recorder.event_translator import FactEntry
 from sampan.recorder.facts import Problem
 from sampan.recorder.messages import QueuedMessage
-from sampan.recorder.narrator import FactEntry
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.swarm.leader import SWARM_SUBJECT
 from sampan.wire.recorder.records import RecordedFact, SubjectTimeline

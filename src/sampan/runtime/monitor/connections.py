@@ -7,7 +7,7 @@
     client -> {"op": "attach", ...}\\n         <- {"ok": {}}\\n, then output; stdin the other way
     client -> {"op": "exec", ...}\\n           <- {"ok": {"pid": 1}}\\n, then the same, or
                                               <- {"error": "..."}\\n
-    client -> {"op": "answer"}\\n              then a DNS response and two fds (answers.py)
+    client -> {"op": "answer"}\\n              then a DNS response and two fds (dns_cache.py)
 
 A client of attach and exec sends nothing more until it has the response.
 """

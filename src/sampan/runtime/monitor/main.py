@@ -29,8 +29,9 @@ import os
 import time
 
 from sampan.runtime.monitor import exitfile, files, plainjson, runningfile
-from sampan.runtime.monitor.answers import MonitorDnsCache
 from sampan.runtime.monitor.connections import SOCKET_NAME, ControlChannel, Listener, send_line
+from sampan.runtime.monitor.crun_fast_path import CrunFastPath
+from sampan.runtime.monitor.dns_cache import MonitorDnsCache
 from sampan.runtime.monitor.execs import OUTPUT_GRACE_S, Exec, parse_streams, parse_terminal_size
 from sampan.runtime.monitor.faults import Faults, write_trace
 from sampan.runtime.monitor.logfile import LogFile
@@ -38,7 +39,6 @@ from sampan.runtime.monitor.loop import Children, Loop
 from sampan.runtime.monitor.oci import Runtime
 from sampan.runtime.monitor.oom import OomWatch
 from sampan.runtime.monitor.process import ProcessLauncher
-from sampan.runtime.monitor.quick import CrunFastPath
 from sampan.runtime.monitor.stdio import Stdio
 
 TYPE_CHECKING = False

@@ -5,7 +5,7 @@
     clients --> Stdin --pipe/pty--> container
 
 Invariants: a client gets, in order, everything read after it attached. The log gets everything.
-Reading stops only under backpressure from a client (outlet.py) or the log (logqueue.py). A terminal
+Reading stops only under backpressure from a client (attached_client.py) or the log (logqueue.py). A terminal
 lasts as long as its process, even if it is closed and reopened (hangup.py).
 """
 
@@ -17,9 +17,9 @@ import errno
 import os
 import termios
 
+from sampan.runtime.monitor.attached_client import AttachedClient
 from sampan.runtime.monitor.hangup import HangupWatch
 from sampan.runtime.monitor.loop import READ, Loop
-from sampan.runtime.monitor.outlet import AttachedClient
 from sampan.runtime.monitor.stdin import Stdin
 
 TYPE_CHECKING = False

@@ -21,8 +21,8 @@ from importlib import resources
 from pathlib import Path
 
 from sampan.errors import InvalidArgument
+from sampan.lib.dependencies import APPARMOR_PARSER
 from sampan.lib.log import fields
-from sampan.lib.needs import APPARMOR_PARSER
 
 DEFAULT_PROFILE = "docker-default"
 UNCONFINED = "unconfined"

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.runtime.spec.facts import CAPABILITIES, RLIMITS, HostLimits
+from sampan.runtime.spec.host_limits import CAPABILITIES, RLIMITS, HostLimits
 from sampan.runtime.spec.supported_limits import discard_unsupported
 from sampan.wire.containers import HostSettings, Resources, Ulimit
 

@@ -22,7 +22,7 @@ from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime.spec import limits, security_options
 from sampan.runtime.spec.confinement import confine_to_user_namespace
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS, Device
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.scope_properties import build_scope_annotations
 from sampan.wire.containers import HostSettings, Ulimit
 

@@ -11,7 +11,7 @@ from sampan.engine.builds.buildkit.gateway.methods import make_methods
 from sampan.engine.builds.buildkit.solves import Solves
 from sampan.engine.builds.buildkit.worker import WorkerDescription, make_version
 from sampan.engine.builds.cache_request import parse_buildkit_filters
-from sampan.engine.builds.cache_use import BuildCacheUsage, CacheRecord, matches_filters
+from sampan.engine.builds.cache_usage import BuildCacheUsage, CacheRecord, matches_filters
 from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.lib.structs import Collaborator
 from sampan.rpc.connection import Handler

@@ -17,10 +17,10 @@ from aiohttp import web
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import Denied, NotModified, SampanError
-from sampan.lib.labels import SOCKET_LEVELS
 from sampan.server.call import EngineCall
 from sampan.server.restricted.redaction import redact, redact_error
 from sampan.server.routes import EngineRoute
+from sampan.wire.extensions.labels import SOCKET_LEVELS
 
 DISCOVER, WATCH, RESTART = SOCKET_LEVELS
 

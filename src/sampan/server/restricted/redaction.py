@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from sampan.engine.events import EngineEvent
 from sampan.errors import Internal, SampanError
-from sampan.lib.labels import BACKUP_DUMP, DOMAIN_LOGIN, guess_key
 from sampan.server.call import JSON
 from sampan.server.errors import STATUS_BY_ERROR
+from sampan.wire.extensions.labels import BACKUP_DUMP, DOMAIN_LOGIN, guess_key
 
 _SECRET_FIELDS = frozenset(
     {"Env", "HttpProxy", "HttpsProxy", "NoProxy"}

@@ -19,7 +19,7 @@ from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
-from sampan.server.old_creation import adapt_request, list_port_warnings
+from sampan.server.legacy_create import adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.batch import BringUpRequest, WantedContainer

@@ -5,7 +5,7 @@ from aiohttp import web
 from sampan.engine.builds.buildkit.legacy import LegacyBuilds
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.cache_request import parse_prune_query
-from sampan.engine.builds.cache_use import BuildCacheUsage
+from sampan.engine.builds.cache_usage import BuildCacheUsage
 from sampan.engine.builds.request import parse_build_query
 from sampan.lib.structs import Collaborator
 from sampan.server import streams

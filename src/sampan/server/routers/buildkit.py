@@ -21,8 +21,8 @@ from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.go import gotime
 from sampan.rpc.calls import GrpcExchange, Metadata, call_unary
 from sampan.rpc.connection import SWITCHING_PROTOCOLS_RESPONSE, GrpcConnection, Handler
-from sampan.rpc.nested import GrpcTunnel
 from sampan.rpc.streams import GrpcStream
+from sampan.rpc.tunnels import GrpcTunnel
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import convert_error

@@ -6,7 +6,7 @@ from sampan.engine.disk_usage import DiskUsages
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
-from sampan.wire import recent
+from sampan.wire import newer_versions
 from sampan.wire.codec import to_plain
 from sampan.wire.disk_totals import compute_totals
 from sampan.wire.images import adapt_summary
@@ -31,13 +31,13 @@ class DiskUsageRouter:
         plain = to_plain(usage)
         if usage.Images is not None:  # clients before Docker 25 expect VirtualSize
             plain["Images"] = [adapt_summary(call.version, image) for image in usage.Images]
-        if call.response_version < recent.LEGACY_FIELDS_REMOVED_IN:
+        if call.response_version < newer_versions.LEGACY_FIELDS_REMOVED_IN:
             return call.reply_plain(plain)
         totals = compute_totals(plain, verbose=call.flag("verbose"))
         for kind in kinds - {"build-cache"}:  # the trash uses space but is not reclaimable
             totals[f"{kind.title()}Usage"]["TotalSize"] += await self._usage.measure_trash(kind)
         return call.reply_plain(
             {**plain, **totals}
-            if call.response_version == recent.LEGACY_FIELDS_REMOVED_IN
+            if call.response_version == newer_versions.LEGACY_FIELDS_REMOVED_IN
             else totals
         )

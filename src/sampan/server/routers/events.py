@@ -19,7 +19,7 @@ from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.restricted.redaction import redact_event
 from sampan.server.routes import EngineRoute
-from sampan.wire import recent
+from sampan.wire import newer_versions
 from sampan.wire.events import make_event_message
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
@@ -61,7 +61,7 @@ class EventsRouter:
         filters = call.filters()
         content_type = _choose_content_type(call)
         prefix = _RECORD_SEPARATOR if content_type == _JSON_SEQ else b""
-        legacy_fields = call.response_version < recent.LEGACY_FIELDS_REMOVED_IN
+        legacy_fields = call.response_version < newer_versions.LEGACY_FIELDS_REMOVED_IN
 
         async def send() -> AsyncIterator[bytes]:
             async with aclosing(self._follow(since_ns, until_ns)) as batches:

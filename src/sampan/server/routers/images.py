@@ -13,7 +13,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
-from sampan.wire import recent
+from sampan.wire import newer_versions
 from sampan.wire.filters import Filters
 from sampan.wire.images import (
     adapt_inspect,
@@ -75,7 +75,7 @@ class ImagesRouter(Collaborator, kw_only=True):
             manifests=call.version >= INSPECT_MANIFESTS_SINCE and call.flag("manifests"),
         )
         adapted = adapt_inspect(call.version, image)
-        return call.reply_plain(recent.adapt_image(adapted, call.response_version))
+        return call.reply_plain(newer_versions.adapt_image(adapted, call.response_version))
 
     async def list_attestations(self, call: EngineCall) -> web.Response:
         platforms = call.repeated_platforms()

@@ -15,7 +15,7 @@ from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.routes import EngineRoute
-from sampan.wire import codec, recent
+from sampan.wire import codec, newer_versions
 from sampan.wire.container_views import ContainerSummary, adapt_inspect, adapt_summary
 from sampan.wire.filters import Filters
 from sampan.wire.stats import ContainerStats
@@ -72,7 +72,7 @@ class InspectionRouter(Collaborator, kw_only=True):
         )
         cache = (
             self._legacy_row_cache
-            if call.version < recent.LEGACY_FIELDS_REMOVED_IN
+            if call.version < newer_versions.LEGACY_FIELDS_REMOVED_IN
             else self._row_cache
         )
         return call.reply_plain(cache.encode(rows))
@@ -80,9 +80,9 @@ class InspectionRouter(Collaborator, kw_only=True):
     async def inspect(self, call: EngineCall) -> web.Response:
         container = await self.inspector.inspect(call.params["id"], size=call.flag("size"))
         adapted = adapt_inspect(call.version, container)
-        if call.response_version < recent.LEGACY_FIELDS_REMOVED_IN:
+        if call.response_version < newer_versions.LEGACY_FIELDS_REMOVED_IN:
             return call.reply(adapted)
-        return call.reply_plain(recent.adapt_container(codec.to_plain(adapted)))
+        return call.reply_plain(newer_versions.adapt_container(codec.to_plain(adapted)))
 
     async def list_processes(self, call: EngineCall) -> web.Response:
         table = await self.processes.top(call.params["id"], call.text("ps_args", "-ef"))
@@ -96,7 +96,7 @@ class InspectionRouter(Collaborator, kw_only=True):
             call.params["id"], follow=follow, one_shot=call.flag("one-shot")
         )
         encoded = _encode_stats(
-            samples, is_recent=call.response_version >= recent.LEGACY_FIELDS_REMOVED_IN
+            samples, is_recent=call.response_version >= newer_versions.LEGACY_FIELDS_REMOVED_IN
         )
         return await streams.send_bytes(call, encoded, JSON, eager_headers=True)
 
@@ -105,7 +105,9 @@ async def _encode_stats(
     samples: AsyncIterator[ContainerStats], *, is_recent: bool
 ) -> AsyncIterator[bytes]:
     async for sample in samples:
-        yield codec.encode(recent.adapt_stats(codec.to_plain(sample)) if is_recent else sample)
+        yield codec.encode(
+            newer_versions.adapt_stats(codec.to_plain(sample)) if is_recent else sample
+        )
 
 
 def _read_filters(call: EngineCall) -> Filters:

@@ -10,13 +10,13 @@ from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.wait import Waiter, WaitHandle
-from sampan.engine.containers.service_verbs import UpdateAwareOperations
+from sampan.engine.containers.update_aware import UpdateAwareOperations
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.structs import Collaborator
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
-from sampan.server.old_creation import RECURSIVE_READ_ONLY_SINCE, adapt_request, list_port_warnings
+from sampan.server.legacy_create import RECURSIVE_READ_ONLY_SINCE, adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.container_views import (

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.service_verbs import UpdateAwareOperations
+from sampan.engine.containers.update_aware import UpdateAwareOperations
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.filters import Filters

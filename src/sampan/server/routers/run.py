@@ -25,7 +25,7 @@ from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import describe_failure
 from sampan.server.hijack import bridge, upgrade
-from sampan.server.old_creation import RECURSIVE_READ_ONLY_SINCE, adapt_request, list_port_warnings
+from sampan.server.legacy_create import RECURSIVE_READ_ONLY_SINCE, adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest

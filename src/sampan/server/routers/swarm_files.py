@@ -28,7 +28,7 @@ def _make_routes(
 
         Accepts our extensions `content` (new, previous) and `then` (a signal, restart, nothing).
         """
-        from sampan.swarm.control.editions import ContentUpdate
+        from sampan.swarm.control.revisions import ContentUpdate
 
         if not call.text("version").isdecimal():
             raise InvalidArgument(f"invalid {kind} version")

@@ -9,7 +9,7 @@ from sampan.errors import Internal
 from sampan.swarm import tokens
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import check_version
-from sampan.swarm.control.refusals import OutOfSequence
+from sampan.swarm.control.rpc_errors import OutOfSequence
 from sampan.swarm.model import Cluster
 from sampan.swarm.store.interface import OutOfDate, Store
 from sampan.wire.swarm import RaftConfig, SwarmSpec

@@ -1,4 +1,4 @@
-"""The API's operations on secrets and configs. Content updates are in editions.py."""
+"""The API's operations on secrets and configs. Content updates are in revisions.py."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -7,8 +7,7 @@ from typing import Generic, TypeVar
 from msgspec.structs import replace
 
 from sampan.swarm.agent.dependencies import list_file_ids
-from sampan.swarm.control import editions
-from sampan.swarm.control.editions import ContentUpdate, Item
+from sampan.swarm.control import revisions
 from sampan.swarm.control.lookup import (
     check_version,
     describe_object,
@@ -17,7 +16,8 @@ from sampan.swarm.control.lookup import (
     remove_object,
     write,
 )
-from sampan.swarm.control.refusals import RpcAlreadyExists, RpcInvalidArgument, RpcUnknown
+from sampan.swarm.control.revisions import ContentUpdate, Item
+from sampan.swarm.control.rpc_errors import RpcAlreadyExists, RpcInvalidArgument, RpcUnknown
 from sampan.swarm.model import Config, Secret, Service, generate_id
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
@@ -72,7 +72,7 @@ class SwarmFiles(Generic[Item, Spec, View]):
         check_name(spec.Name)
         if isinstance(spec, SecretSpec) and spec.Driver is not None:
             raise RpcUnknown(f'plugin "{spec.Driver.Name}" not found')
-        editions.check_content(spec.Data, kind_name, self._limit_bytes)
+        revisions.check_content(spec.Data, kind_name, self._limit_bytes)
         if self._store.tables.find_named(self._kind, spec.Name) is not None:
             raise RpcAlreadyExists(f"{kind_name} {spec.Name} already exists")
         item = self._make(replace(spec, Labels=spec.Labels or {}))
@@ -89,9 +89,9 @@ class SwarmFiles(Generic[Item, Spec, View]):
         item = self._get(reference)
         request = request or ContentUpdate()
         # Validate first, so that a request without a version still gets the specific error.
-        editions.check_update(item, spec, request)
+        revisions.check_update(item, spec, request)
         check_version(item, version)
-        await editions.update(self._store, item, spec, request, self._limit_bytes)
+        await revisions.update(self._store, item, spec, request, self._limit_bytes)
 
     async def remove(self, reference: str) -> None:
         """Remove an item. Raises Refused while a service uses it."""
@@ -134,11 +134,11 @@ def _view_secret(secret: Secret) -> SecretView:
     return SecretView(
         **describe_object(secret),
         Spec=replace(secret.spec, Data=""),
-        Editions=editions.view_editions(secret),
+        Editions=revisions.view_editions(secret),
     )
 
 
 def _view_config(config: Config) -> ConfigView:
     return ConfigView(
-        **describe_object(config), Spec=config.spec, Editions=editions.view_editions(config)
+        **describe_object(config), Spec=config.spec, Editions=revisions.view_editions(config)
     )

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import TypedDict, TypeVar
 
 from sampan.lib.go import gotime
-from sampan.swarm.control.refusals import AmbiguousReference, OutOfSequence, RpcAlreadyExists
+from sampan.swarm.control.rpc_errors import AmbiguousReference, OutOfSequence, RpcAlreadyExists
 from sampan.swarm.model import Node, Object
 from sampan.swarm.store.interface import (
     Change,

@@ -17,7 +17,7 @@ from sampan.swarm.allocator.addresses import count_addresses, list_address_warni
 from sampan.swarm.allocator.subnets import allocate_network
 from sampan.swarm.control import network_details, views
 from sampan.swarm.control.lookup import get_object, remove_object, write
-from sampan.swarm.control.refusals import FailedPrecondition, RpcAlreadyExists, RpcInvalidArgument
+from sampan.swarm.control.rpc_errors import FailedPrecondition, RpcAlreadyExists, RpcInvalidArgument
 from sampan.swarm.control.spec_check import check_name
 from sampan.swarm.model import Network, Node, Service, Task, generate_id
 from sampan.swarm.networkmap import is_encrypted

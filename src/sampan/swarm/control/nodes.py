@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from sampan.errors import Internal, InvalidArgument
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object
-from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence
+from sampan.swarm.control.rpc_errors import FailedPrecondition, OutOfSequence
 from sampan.swarm.etcd.members import check_removal
 from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from sampan.errors import Internal, NotFound
 from sampan.swarm.control.lookup import get_object
-from sampan.swarm.control.refusals import FailedPrecondition, RpcInvalidArgument
+from sampan.swarm.control.rpc_errors import FailedPrecondition, RpcInvalidArgument
 from sampan.swarm.model import Config, Network, Object, Secret, Service
 from sampan.swarm.orchestrator.policies import has_ingress_ports, list_ports
 from sampan.swarm.store.interface import ObjectMissing

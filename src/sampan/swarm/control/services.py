@@ -17,7 +17,7 @@ from sampan.lib.structs import Collaborator
 from sampan.swarm.control import image_ids, views
 from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object, write
 from sampan.swarm.control.references import check_references, resolve_networks
-from sampan.swarm.control.refusals import (
+from sampan.swarm.control.rpc_errors import (
     FailedPrecondition,
     NotImplementedInSwarm,
     OutOfSequence,
@@ -25,7 +25,7 @@ from sampan.swarm.control.refusals import (
 )
 from sampan.swarm.control.spec_check import check_spec
 from sampan.swarm.control.spec_defaults import fill_defaults
-from sampan.swarm.control.spec_form import normalize_spec
+from sampan.swarm.control.spec_normalization import normalize_spec
 from sampan.swarm.model import JobStatus, Service, Task, UpdateStatus, generate_id
 from sampan.swarm.orchestrator.autoscaler import describe_loads
 from sampan.swarm.orchestrator.balance import choose_moves

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from sampan.errors import InvalidArgument
 from sampan.oci.reference import parse_reference
 from sampan.swarm.agent.templates import TemplateExpander, TemplateNotExpanded
-from sampan.swarm.control.refusals import RpcInvalidArgument, RpcUnknown
+from sampan.swarm.control.rpc_errors import RpcInvalidArgument, RpcUnknown
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import JOB_MODES, get_mode
 from sampan.swarm.scheduler import constraints

@@ -18,8 +18,8 @@ from pathlib import Path
 from sampan.errors import DataLoss, Internal, NotFound, SampanError, Unsupported
 from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dependencies import ETCD_RESTORE
 from sampan.lib.log import fields
-from sampan.lib.needs import ETCD_RESTORE
 from sampan.swarm.etcd.client import EtcdClient, decode_base64
 from sampan.swarm.etcd.process import MemberSettings
 

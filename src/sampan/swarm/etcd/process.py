@@ -27,8 +27,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.errors import Unsupported
+from sampan.lib.dependencies import ETCD, SETPRIV, HostDependency
 from sampan.lib.log import fields
-from sampan.lib.needs import ETCD, SETPRIV, HostDependency
 
 log = logging.getLogger(__name__)
 

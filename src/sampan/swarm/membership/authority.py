@@ -20,7 +20,7 @@ from sampan.errors import InvalidArgument, Unauthenticated
 from sampan.lib.units import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.ca import KeyPair, NodeSubject
-from sampan.swarm.control.refusals import RpcInvalidArgument
+from sampan.swarm.control.rpc_errors import RpcInvalidArgument
 from sampan.swarm.membership.defaults import CLUSTER_NAME, make_node
 from sampan.swarm.membership.documents import CertificateRequest, IssuedCertificate, MembershipState
 from sampan.swarm.membership.external_ca import ExternalSigner, list_signer_urls

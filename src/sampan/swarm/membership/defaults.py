@@ -10,7 +10,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.units import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster import merge_specs
-from sampan.swarm.control.refusals import RpcInvalidArgument
+from sampan.swarm.control.rpc_errors import RpcInvalidArgument
 from sampan.swarm.membership.external_ca import check_external_cas
 from sampan.swarm.model import DEFAULT_POOLS, DOCKER_PREFIX_LENGTH, Cluster, Node, generate_id
 from sampan.wire.swarm import (

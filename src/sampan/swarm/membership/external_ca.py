@@ -22,7 +22,7 @@ from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm import ca
 from sampan.swarm.ca import NodeSubject
-from sampan.swarm.control.refusals import RpcInvalidArgument
+from sampan.swarm.control.rpc_errors import RpcInvalidArgument
 from sampan.swarm.etcd.process import NodeTlsFiles
 from sampan.swarm.model import Cluster
 from sampan.wire.swarm import ExternalCA

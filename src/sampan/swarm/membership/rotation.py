@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from sampan.lib.log import fields
 from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster import SecretRotations
-from sampan.swarm.control.refusals import RpcInvalidArgument
+from sampan.swarm.control.rpc_errors import RpcInvalidArgument
 from sampan.swarm.membership import defaults
 from sampan.swarm.membership.authority import describe_issuer, get_cluster
 from sampan.swarm.membership.external_ca import (

@@ -49,9 +49,9 @@ from sampan.swarm.membership.roles import Roles
 from sampan.swarm.membership.rotation import RootRotation
 from sampan.swarm.membership.routes import MembershipRoutes
 from sampan.swarm.model import Cluster, Manager, Node
-from sampan.swarm.node.duties import ManagerContext, RoleFactories
 from sampan.swarm.node.external_store import ExternalStore
 from sampan.swarm.node.identity import KeyringLock, NodeIdentity, make_member_settings
+from sampan.swarm.node.role_factories import ManagerContext, RoleFactories
 from sampan.swarm.peer.client import ManagerCaller
 from sampan.swarm.peer.credentials import NodeCredentials
 from sampan.swarm.peer.methods import PeerMethod, Reply, RequestBody

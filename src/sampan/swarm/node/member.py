@@ -30,10 +30,10 @@ from sampan.swarm.membership.documents import (
 )
 from sampan.swarm.membership.files import Keyring
 from sampan.swarm.model import Node
-from sampan.swarm.node.duties import AgentContext, RoleFactories
 from sampan.swarm.node.exchange import ExchangeServer
 from sampan.swarm.node.identity import NodeIdentity, get_store_addresses
 from sampan.swarm.node.manager import ManagerRole
+from sampan.swarm.node.role_factories import AgentContext, RoleFactories
 from sampan.swarm.peer.client import KnownManagers, ManagerCaller, PeerClient
 from sampan.swarm.peer.credentials import NodeCredentials
 from sampan.swarm.peer.server import bind_listener

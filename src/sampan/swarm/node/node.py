@@ -38,12 +38,11 @@ from sampan.swarm.membership.rotation import (
 )
 from sampan.swarm.model import Cluster
 from sampan.swarm.node import records
-from sampan.swarm.node.duties import RoleFactories
 from sampan.swarm.node.external_store import check_init
 from sampan.swarm.node.identity import NodeIdentity
 from sampan.swarm.node.join import announce_departure, obtain_certificate
 from sampan.swarm.node.member import MemberRole
-from sampan.swarm.node.refusals import (
+from sampan.swarm.node.membership_errors import (
     AlreadyInSwarm,
     CertificatesExpired,
     JoinStillPending,
@@ -56,6 +55,7 @@ from sampan.swarm.node.refusals import (
     SwarmLocked,
     make_leave_error,
 )
+from sampan.swarm.node.role_factories import RoleFactories
 from sampan.swarm.store.interface import Store, Update
 from sampan.wire.swarm import SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmInfo

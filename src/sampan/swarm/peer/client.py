@@ -2,7 +2,7 @@
 
 `PeerClient.call` exchanges one JSON value, and `PeerClient.stream` yields JSON lines.
 `KnownManagers` lists managers in the order to try. An error that a manager reports is raised as the
-same kind (faults.py). NodeUnreachable means that there was no usable response.
+same kind (error_codec.py). NodeUnreachable means that there was no usable response.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from sampan.errors import Unavailable
 from sampan.lib.web.bodies import AS_STORED, open_session
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm.concurrency import split_lines
-from sampan.swarm.peer import faults
+from sampan.swarm.peer import error_codec
 from sampan.swarm.peer.credentials import MANAGER_NAME
 from sampan.swarm.peer.methods import PeerMethod, Reply, RequestBody
 
@@ -90,7 +90,7 @@ class PeerClient:
         except TimeoutError as error:
             raise NodeUnreachable(address, describe_failure(error)) from error
         if response.status != 200:
-            raise faults.decode(content)
+            raise error_codec.decode(content)
         if method.reply is bytes:
             return cast("Reply", content)
         try:
@@ -128,7 +128,7 @@ class PeerClient:
             address, "POST", path, body, server=server, read_timeout_s=read_timeout_s
         ) as response:
             if response.status != 200:
-                raise faults.decode(await response.read())
+                raise error_codec.decode(await response.read())
             yield response.content.iter_any()
 
     @asynccontextmanager

@@ -21,7 +21,7 @@ from msgspec import Struct
 from sampan.errors import Denied, Internal, InvalidArgument, SampanError, Unauthenticated
 from sampan.lib.log import fields
 from sampan.swarm.ca import NodeSubject, read_identity
-from sampan.swarm.peer import faults
+from sampan.swarm.peer import error_codec
 
 log = logging.getLogger(__name__)
 
@@ -159,13 +159,13 @@ class PeerServer:
                 call = PeerCall(request, self._authorize(certificate, route), certificate)
                 return await route.handler(call)
             except SampanError as error:
-                status, body = faults.encode(error)
+                status, body = error_codec.encode(error)
                 return web.Response(status=status, body=body, content_type="application/json")
             except ConnectionError:  # the caller disconnected
                 return web.Response(status=499)
             except Exception:
                 log.exception(fields("peer call failed", path=route.path))
-                status, body = faults.encode(Internal("a manager failed"))
+                status, body = error_codec.encode(Internal("a manager failed"))
                 return web.Response(status=status, body=body, content_type="application/json")
             finally:
                 self._calls.discard(task)

@@ -16,10 +16,10 @@ from sampan.swarm.model import Node, Task, Volume
 from sampan.swarm.orchestrator.policies import list_spread_labels
 from sampan.swarm.orchestrator.tasks import advance_task, affects_placement, is_desired, is_on_node
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
-from sampan.swarm.scheduler.choice import make_node_picker
 from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, ServiceVersion
 from sampan.swarm.scheduler.resources import Amounts, assign_resources, list_named_resources
+from sampan.swarm.scheduler.strategies import make_node_picker
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables, get_slot_key

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from sampan.lib.text.latepattern import compile_lazily
+from sampan.lib.text.lazy_regex import compile_lazily
 
 _SAFE_ARG = compile_lazily(r"[A-Za-z0-9_@+:,./-][A-Za-z0-9_@+:,./=-]*")
 _ESCAPED = compile_lazily(r"([\\'])")  # fish reads these two inside single quotes too

@@ -7,7 +7,7 @@ swarm service, a container name, or a phrase such as `job nightly` or `the backu
 from msgspec import Struct
 
 from sampan.wire.codec import Wire
-from sampan.wire.recorder.wording import format_diagnosis
+from sampan.wire.recorder.formatting import format_diagnosis
 
 
 class Diagnosis(Wire, frozen=True, kw_only=True):
@@ -29,7 +29,7 @@ class Diagnosis(Wire, frozen=True, kw_only=True):
 
 
 class RecordedFact(Wire, frozen=True, kw_only=True):
-    """A recorded event, displayed as `Subject` `What` at `Time` `Detail` (wording.py).
+    """A recorded event, displayed as `Subject` `What` at `Time` `Detail` (formatting.py).
 
     A problem is represented by its latest failure, with the time of the first in `Since`. `Text` is
     the sentence in the engine's time zone. A nonzero `Log` identifies the run's saved log tail.

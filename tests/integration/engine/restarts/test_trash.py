@@ -10,7 +10,7 @@ from integration.engine.scenes import SLEEPER, refuse, write_project
 from integration.harness import BUSYBOX, Engine
 from integration.killing import check_whole, wait_until
 from integration.small_disk import MIB, engine_on_small_disk
-from sampan.volumes.place_snapshots import BINDS_DIRECTORY
+from sampan.volumes.location_snapshots import BINDS_DIRECTORY
 
 
 def list_trash(engine):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.lib.features import FEATURES, HEADER
+from sampan.wire.extensions.features import FEATURES, HEADER
 
 
 @pytest.fixture(autouse=True)

@@ -6,14 +6,14 @@ import pytest
 from sampan.cli.commands import setup as command
 from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
 from sampan.daemon.instance import derive_instance
-from sampan.lib import needs
+from sampan.lib import dependencies
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus
 
 lacking = partial(Finding, status=FindingStatus.MISSING, found="-", why="containers")
-RUNTIME = lacking(name="crun", need=needs.RUNTIME)
+RUNTIME = lacking(name="crun", need=dependencies.RUNTIME)
 VETH = lacking(name="veth", remedy="a kernel with it")
-GIT = lacking(name="git", status=FindingStatus.OPTIONAL, need=needs.GIT)
+GIT = lacking(name="git", status=FindingStatus.OPTIONAL, need=dependencies.GIT)
 FINE = Finding(name="kernel", status=FindingStatus.OK, found="6.1", why="all")
 
 
@@ -22,7 +22,7 @@ def machine(monkeypatch):
     """What is found there, one look after the other."""
     looks = []
     monkeypatch.setattr(command, "_inspect_host", lambda data_root: looks.pop(0))
-    monkeypatch.setattr(needs, "find_package_manager", lambda *_: "apt")
+    monkeypatch.setattr(dependencies, "find_package_manager", lambda *_: "apt")
     return looks
 
 

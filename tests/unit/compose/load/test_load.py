@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.compose.load.failures import ComposeError
+from sampan.compose.load.errors import ComposeError
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.load.schema import COMPOSE_SCHEMA, load_schema
 from sampan.compose.load.selection import NoSuchService

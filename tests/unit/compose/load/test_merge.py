@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.compose.load.failures import BadKey
+from sampan.compose.load.errors import BadKey
 from sampan.compose.load.merge import drop_redefined, merge
 
 OTHER_LOG = {"driver": "b", "options": {"y": 2}}

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sampan.compose.load.failures import BadKey
+from sampan.compose.load.errors import BadKey
 from sampan.compose.load.schema import COMPOSE_SCHEMA, STACK_SCHEMA, load_schema, validate
 from unit.compose.test_load_fuzz import places
 

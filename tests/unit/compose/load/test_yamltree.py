@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.compose.load.failures import BadSyntax
+from sampan.compose.load.errors import BadSyntax
 from sampan.compose.load.yamltree import parse_plain_scalar, read_documents
 
 

@@ -7,9 +7,9 @@ import pytest
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.label_checks import list_deploy_warnings, make_misplaced_label
 from sampan.compose.model.updates import read_update_settings
-from sampan.daemon.internet.misplaced import read_misplaced_label
+from sampan.daemon.internet.misplaced_labels import read_misplaced_label
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import (
+from sampan.wire.extensions.labels import (
     CONTAINER,
     MISPLACED,
     SOCKET,

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.auto_updates import faults
+from sampan.engine.auto_updates import failures
 from sampan.engine.auto_updates.checker import ReleaseChecker
 from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
 from sampan.engine.containers.record import RunState
@@ -198,7 +198,7 @@ async def test_a_passing_fault_is_tried_again_soon_and_told_only_if_it_lasts(
         await check(updater)
         assert await read_status(updater) == "updates in 5m; the last attempt: 429"
         assert await list_details(updater) == []
-        monkeypatch.setattr(faults, "TRANSIENT_GRACE_S", 0)
+        monkeypatch.setattr(failures, "TRANSIENT_GRACE_S", 0)
         await check(updater)
         assert await list_details(updater) == ["429"]
 

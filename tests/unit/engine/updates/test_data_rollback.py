@@ -10,8 +10,8 @@ from sampan.engine.containers.record import MountPoint, RunState
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.errors import Conflict
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.volumes.mount_sources import resolve_location
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.projects.replacement import DataRollbackRequest, ProjectChange
 from unit.engine.containers.samples import container
 

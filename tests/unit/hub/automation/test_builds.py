@@ -9,6 +9,7 @@ import pytest
 
 from sampan.errors import Conflict
 from sampan.hub.automation.builds import queue, sources
+from sampan.hub.automation.builds.executor import AutomatedBuildOutcome
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.manual import start_builds
 from sampan.hub.automation.builds.polling import MAX_PER_HOST, Poller, enqueue_matching
@@ -16,7 +17,6 @@ from sampan.hub.automation.builds.queue import BuildStatus, Trigger
 from sampan.hub.automation.builds.remotes import GitRemote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.builds.runner import BuildRunner, _clear_scratch
-from sampan.hub.automation.builds.work import AutomatedBuildOutcome
 from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import add_commit, checkout, git, scratch

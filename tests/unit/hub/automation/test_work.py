@@ -13,11 +13,11 @@ from sampan.hub.accounts import users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.engine import BuildEngineClient
+from sampan.hub.automation.builds.executor import AutomatedBuildExecutor
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
-from sampan.hub.automation.builds.work import AutomatedBuildExecutor
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import checkout, scratch
 from unit.hub.automation.world import SEALER

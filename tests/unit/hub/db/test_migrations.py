@@ -9,10 +9,10 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.hub.accounts import login_tables, users
 from sampan.hub.accounts.schema import SCHEMA_PART as ACCOUNTS
 from sampan.hub.accounts.schema import access_tokens
-from sampan.hub.company.people import AdmissionRules, find_linked, migrate_issuer
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import NewerSchema, SchemaPart, migrate
 from sampan.hub.db.schema import SCHEMA_PART, audit_log, former_names, namespaces
+from sampan.hub.sso.identities import AdmissionRules, find_linked, migrate_issuer
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.running import Transactions
 

@@ -3,9 +3,9 @@
 import pytest
 import trustme
 
-from sampan.hub.company.settings import MailSettings
 from sampan.hub.mail.messages import Email
 from sampan.hub.mail.outbox import MailFailed, send_now
+from sampan.hub.sso.settings import MailSettings
 from unit.hub.mail.receiver import Receiver
 from unit.hub.servers import make_tls
 

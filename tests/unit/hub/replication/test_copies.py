@@ -12,10 +12,10 @@ from sqlalchemy import text
 
 from sampan.errors import Conflict
 from sampan.hub.accounts.ownership import check_deletable, create_namespace
-from sampan.hub.automation_setup import make_replication_runner
 from sampan.hub.commands.copies import copy_entry
 from sampan.hub.db.schema import ORGANISATION
 from sampan.hub.replication import rules, runner
+from sampan.hub.replication_setup import make_replication_runner
 from sampan.lib.concurrency.tasks import TaskGroup
 from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of, index_of
 from unit.hub.servers import wait_until

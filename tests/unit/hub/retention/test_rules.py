@@ -9,7 +9,7 @@ import pytest
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.commands.tag_rules import rules_entry
 from sampan.hub.retention import rules
-from sampan.hub.retention.tidier import RetentionEnforcer
+from sampan.hub.retention.enforcement import RetentionEnforcer
 from sampan.hub.v2.repositories import find_id
 from unit.hub.running import index_of
 from unit.hub.whole import Tool, Visitor

@@ -23,7 +23,7 @@ from sampan.hub.v2 import blobs as blobs_module
 from sampan.hub.v2 import disk_reserve
 from sampan.hub.v2.disk_reserve import RESERVE_BYTES
 from sampan.hub.v2.gc import LOW_SPACE_GRACE_S
-from sampan.lib.sqlitespare import RESERVED_BYTES, SPARE_PAGES
+from sampan.lib.sqlite_reserve import RESERVED_BYTES, SPARE_PAGES
 from unit.hub.running import INDEX, LEASE_S, RunningRegistry, digest_of, index_of, later
 
 

@@ -7,7 +7,7 @@ from sqlalchemy import select
 
 from sampan.hub.accounts.schema import sessions
 from sampan.hub.web.pages import count_text, format_age, format_size
-from sampan.hub.web.visit import sanitize_redirect_path
+from sampan.hub.web.web_request import sanitize_redirect_path
 from unit.hub.whole import PAGES, PASSWORD, Tool, Visitor, WholeHub
 
 

@@ -8,7 +8,7 @@ from sampan.errors import Internal, Unsupported
 from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.cdi.files import read_catalog
 from sampan.runtime.runtimes import OciRuntime, Runtimes
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.spec_builder import SpecInput, build_spec
 from sampan.wire.containers import DeviceRequest, HostSettings
 from support.programs import write_script

@@ -2,7 +2,7 @@ import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.runtime.spec import limits
-from sampan.runtime.spec.facts import CAPABILITIES, HostLimits
+from sampan.runtime.spec.host_limits import CAPABILITIES, HostLimits
 from sampan.runtime.spec.spec_builder import load_defaults
 from sampan.wire.containers import HostSettings, Ulimit
 

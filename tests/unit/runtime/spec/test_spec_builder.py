@@ -2,7 +2,7 @@ import pytest
 
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime.spec.devices import Device
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.spec_builder import SpecInput, SpecMount, SpecNamespaces, build_spec
 from sampan.wire.containers import HostSettings, Ulimit
 

@@ -3,7 +3,7 @@
 import asyncio
 
 from sampan.engine.builds.buildkit.worker import WorkerDescription
-from sampan.engine.builds.cache_use import CacheRecord
+from sampan.engine.builds.cache_usage import CacheRecord
 from sampan.server.grpc.services import BuildServices
 from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse, ListWorkersResponse
 from sampan.wire.buildkit.gateway import PongResponse

@@ -5,7 +5,7 @@ import base64
 import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, SampanError
-from sampan.swarm.control.editions import (
+from sampan.swarm.control.revisions import (
     ON_UPDATE_LABEL,
     ContentReaction,
     ContentUpdate,

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.swarm.control.refusals import OutOfSequence
+from sampan.swarm.control.rpc_errors import OutOfSequence
 from sampan.swarm.store.interface import Update
 from simulation.objects import GLOBAL, GLOBAL_JOB
 from unit.swarm.control.conftest import PRECONDITION, refused

@@ -2,7 +2,7 @@ import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound
 from sampan.swarm.control.lookup import get_object
-from sampan.swarm.control.refusals import AmbiguousReference
+from sampan.swarm.control.rpc_errors import AmbiguousReference
 from sampan.swarm.model import Service
 from sampan.swarm.states import TaskState
 from simulation.objects import GLOBAL, GLOBAL_JOB, job, port, spec, task

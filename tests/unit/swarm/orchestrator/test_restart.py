@@ -3,7 +3,7 @@ from itertools import pairwise
 
 import pytest
 
-from sampan.recorder.swarm.faults import check_swarm
+from sampan.recorder.swarm.health import check_swarm
 from sampan.swarm.model import Service
 from sampan.swarm.orchestrator.restart import may_restart
 from sampan.swarm.states import NodeState, TaskState

@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from sampan import errors
-from sampan.swarm.peer import faults
+from sampan.swarm.peer import error_codec
 from sampan.swarm.peer.client import KnownManagers, NodeUnreachable, PeerClient
 from sampan.swarm.store.interface import NoQuorum, ObjectNameTaken, OutOfDate
 
@@ -34,15 +34,15 @@ def test_failures_arrive_as_what_they_were():
         (NoQuorum(), NoQuorum),
         (errors.SampanError("odd"), errors.Internal),
     ):
-        status, body = faults.encode(sent)
-        decoded = faults.decode(body)
+        status, body = error_codec.encode(sent)
+        decoded = error_codec.decode(body)
         assert status >= 400
         assert isinstance(decoded, kind)
         assert decoded.message == sent.message
 
 
 def test_what_isnt_understood_is_an_internal_failure():
-    assert isinstance(faults.decode(b"<html>"), errors.Internal)
+    assert isinstance(error_codec.decode(b"<html>"), errors.Internal)
 
 
 async def test_a_stream_that_never_begins_is_given_up():

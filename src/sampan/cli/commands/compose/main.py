@@ -30,7 +30,7 @@ GC_THRESHOLD = 100_000  # GC threshold: loading modules and files creates little
 
 SUBCOMMANDS = {
     "attach": ("exec:ATTACH", "Attach local streams to a service's running container"),
-    "build": ("builds.verb:BUILD", "Build or rebuild services"),
+    "build": ("builds.command:BUILD", "Build or rebuild services"),
     "commit": ("archives:COMMIT", "Create a new image from a service container's changes"),
     "config": ("config:CONFIG", "Parse, resolve and render compose file in canonical format"),
     "cp": (
@@ -159,7 +159,7 @@ def run_compose(context: Context, _flags: Flags, args: list[str]) -> int:
 
 
 def _format_help() -> str:
-    from sampan.cli.commands.help.lessons import list_help_sections
+    from sampan.cli.commands.help.sections import list_help_sections
     from sampan.cli.usage import format_commands, format_flags, format_footer, format_help
 
     commands = format_commands(
@@ -201,7 +201,7 @@ def _dispatch(context: Context, global_flags: Flags, args: list[str]) -> int:
     if flags.get_bool(DRY_RUN_FLAG.name):
         global_flags.store(DRY_RUN_FLAG, "true")
     if flags.get_bool("help"):
-        from sampan.cli.commands.help.lessons import list_help_sections
+        from sampan.cli.commands.help.sections import list_help_sections
         from sampan.cli.usage import format_flags, format_help
 
         sections = (

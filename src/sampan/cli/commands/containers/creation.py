@@ -129,7 +129,7 @@ def create_container(
     """
     reference = _parse_image(image)
     if labels := body.get("Labels"):
-        from sampan.client.guards import require_access_label_support
+        from sampan.client.access_labels import require_access_label_support
 
         require_access_label_support(context.client, labels)
     cidfile = CidFile(flags.get_text("cidfile"))

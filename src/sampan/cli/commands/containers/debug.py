@@ -4,11 +4,11 @@ import os
 
 from sampan.cli.attachment import Detached
 from sampan.cli.command import Command
-from sampan.cli.commands.containers.attended import SingleRequestRun
+from sampan.cli.commands.containers.single_request import SingleRequestRun
 from sampan.cli.context import Context
 from sampan.cli.terminal import get_size
-from sampan.lib import features
 from sampan.lib.text.flags import Flag, Flags
+from sampan.wire.extensions import features
 
 
 def run_debug(context: Context, flags: Flags, args: list[str]) -> int:

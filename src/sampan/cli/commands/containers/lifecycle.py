@@ -2,9 +2,9 @@
 
 from _collections_abc import Callable
 
+from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.each import for_each
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.attachment import ExitWait
-    from sampan.cli.commands.containers.attended import SingleRequestRun
+    from sampan.cli.commands.containers.single_request import SingleRequestRun
     from sampan.cli.context import Context
     from sampan.lib.text.flags import Flags
 
@@ -101,7 +101,7 @@ class _FirstRequest:
         """Create and run the container over one connection; return the first message."""
         query = [*query, *self._query]
         hijacked = self._client.hijack("/sampan/run", query, self._body, _preload_response_reader)
-        from sampan.cli.commands.containers.attended import SingleRequestRun
+        from sampan.cli.commands.containers.single_request import SingleRequestRun
 
         self.single_request = SingleRequestRun(self._client, hijacked)
         return self.single_request.read_message()
@@ -109,7 +109,7 @@ class _FirstRequest:
 
 def _preload_response_reader() -> None:
     """Import the module that reads the response while the engine handles the request."""
-    import sampan.cli.commands.containers.attended  # noqa: F401 - loads it
+    import sampan.cli.commands.containers.single_request  # noqa: F401 - loads it
 
 
 def _list_attached_streams(body: dict[str, Any]) -> list[str]:

@@ -1,9 +1,9 @@
 """`update`: new limits for existing containers."""
 
+from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.each import for_each
 from sampan.cli.runflags.checks import parse_restart_policy
 from sampan.lib.text.flags import Flag, Flags
 

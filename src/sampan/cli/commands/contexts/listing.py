@@ -1,7 +1,7 @@
 """`context ls`."""
 
 from sampan.cli.command import Command
-from sampan.cli.commands.contexts.verbs import DEFAULT_DESCRIPTION
+from sampan.cli.commands.contexts.subcommands import DEFAULT_DESCRIPTION
 from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.context import Context
 from sampan.cli.contexts import list_contexts, read_context

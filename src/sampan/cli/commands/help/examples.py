@@ -5,7 +5,7 @@ command line.
 """
 
 from sampan.cli.commands.help.hub_examples import HUB_EXAMPLES
-from sampan.wire.recorder.wording import EMAIL_URL_EXAMPLE
+from sampan.wire.recorder.formatting import EMAIL_URL_EXAMPLE
 
 _GENERAL_EXAMPLES = """
 [status]

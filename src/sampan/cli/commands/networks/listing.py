@@ -1,8 +1,8 @@
 """`network ls` and `network rm`."""
 
+from sampan.cli.batch import for_each
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.each import for_each
 from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_bool,

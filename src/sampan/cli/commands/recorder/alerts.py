@@ -7,7 +7,7 @@ from sampan.cli.commands.recorder.status import call_recorder
 from sampan.cli.context import Context
 from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.lib.text.flags import Flag, Flags
-from sampan.wire.recorder.wording import EMAIL_URL_EXAMPLE
+from sampan.wire.recorder.formatting import EMAIL_URL_EXAMPLE
 
 _URL_FORMATS_HELP = f"""An unrecognized URL receives Sampan's JSON format. For self-hosted services, use:
   Mattermost   https://HOST/hooks/TOKEN

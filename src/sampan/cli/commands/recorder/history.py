@@ -10,7 +10,7 @@ from sampan.cli.hints import Any
 from sampan.cli.terminal import get_size
 from sampan.lib.go.gotime import format_ns, parse_ns, parse_since_until_ns
 from sampan.lib.text.flags import Flags
-from sampan.wire.recorder.wording import (
+from sampan.wire.recorder.formatting import (
     format_bytes,
     format_local_time,
     format_milliseconds,

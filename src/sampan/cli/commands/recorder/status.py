@@ -14,8 +14,8 @@ from sampan.cli.output import render_document
 from sampan.cli.terminal import get_size
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
-from sampan.wire.recorder import wording
-from sampan.wire.recorder.wording import (
+from sampan.wire.recorder import formatting
+from sampan.wire.recorder.formatting import (
     format_bytes,
     format_fact_sentence,
     format_local_time,
@@ -79,11 +79,9 @@ def _format_list_item(mark: str, text: str, command: str) -> str:
 
 
 def _format_problems(problems: list[dict[str, Any]]) -> str:
-    text = (
-        f"{colorize(wording.format_problem_count(len(problems)), _RED if problems else _GREEN)}\n"
-    )
+    text = f"{colorize(formatting.format_problem_count(len(problems)), _RED if problems else _GREEN)}\n"
     for problem in problems:
-        age = wording.format_open_since(problem["Since"], problem["Time"])
+        age = formatting.format_open_since(problem["Since"], problem["Time"])
         text += _format_list_item(
             colorize("✗", _RED), _format_event(problem) + age, problem["Command"]
         )
@@ -94,7 +92,7 @@ def _format_recent_events(recent: list[dict[str, Any]]) -> str:
     text = f"  … {len(recent) - _MAX_RECENT_EVENTS} earlier\n" * (len(recent) > _MAX_RECENT_EVENTS)
     for event in recent[-_MAX_RECENT_EVENTS:]:
         problem = event["Problem"]
-        resolution = wording.format_resolution_suffix(event["What"], event["Time"])
+        resolution = formatting.format_resolution_suffix(event["What"], event["Time"])
         mark, sentence = (
             ("✓", _format_event(problem) + resolution) if problem else ("↑", _format_event(event))
         )
@@ -148,7 +146,7 @@ def _format_timeline(subject: str, facts: list[dict[str, Any]]) -> list[str]:
     """Return the lines of the timeline, without the middle of a crash loop."""
     has_replicas = len({fact["Container"] for fact in facts} - {""}) > 1 and " " not in subject
     lines = []
-    for is_loop, group in groupby(facts, lambda fact: fact["Kind"] in wording.CRASH_LOOP_KINDS):
+    for is_loop, group in groupby(facts, lambda fact: fact["Kind"] in formatting.CRASH_LOOP_KINDS):
         rows = []
         for fact in group:
             timestamp = time.strftime("%e %b %H:%M:%S", time.localtime(fact["Time"]))
@@ -164,7 +162,7 @@ def _format_timeline(subject: str, facts: list[dict[str, Any]]) -> list[str]:
 
 
 def _format_requests(totals: dict[str, Any]) -> str:
-    summary = wording.format_request_totals(totals["Count"], totals["Errors"], totals["MeanMs"])
+    summary = formatting.format_request_totals(totals["Count"], totals["Errors"], totals["MeanMs"])
     return f"  {totals['Domain']} {totals['Span']}: {summary}\n"
 
 
@@ -172,7 +170,7 @@ def _format_diagnosis(diagnosis: dict[str, Any] | None) -> str:
     if not diagnosis:
         return ""
     is_likely = diagnosis["IsLikely"]
-    text = wording.format_diagnosis(diagnosis["Cause"], diagnosis["Fix"], is_likely=is_likely)
+    text = formatting.format_diagnosis(diagnosis["Cause"], diagnosis["Fix"], is_likely=is_likely)
     return f"{colorize(text, _YELLOW)}\n"
 
 
@@ -200,7 +198,7 @@ def run_why(context: Context, flags: Flags, args: list[str]) -> None:
     no_events = f"Nothing is recorded about {subject}{' in that time' if times else ''}"
     summary = f"{_format_event(headline, history['Context']) if headline else no_events}.\n"
     if resolution := history.get("Over"):
-        summary = f"{colorize(wording.format_resolved_prefix(resolution['What'], resolution['Time']), _GREEN)} {summary}"
+        summary = f"{colorize(formatting.format_resolved_prefix(resolution['What'], resolution['Time']), _GREEN)} {summary}"
     related = "".join(
         f"{colorize('✗', _RED)} {_format_event(fact)}.\n" for fact in history.get("Related", ())
     )

@@ -4,7 +4,7 @@ import sys
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.ps import IdResolver, format_task_name
-from sampan.cli.commands.services.verbs import service_path
+from sampan.cli.commands.services.subcommands import service_path
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.human import SHORT_ID_LENGTH

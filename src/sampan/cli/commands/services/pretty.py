@@ -2,7 +2,7 @@
 
 from sampan.cli.command import Command
 from sampan.cli.commands.inspect import PRETTY_FLAGS, print_objects_or_pretty
-from sampan.cli.commands.services.verbs import service_path
+from sampan.cli.commands.services.subcommands import service_path
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Document
 from sampan.cli.human import format_age, parse_seconds

@@ -209,7 +209,7 @@ def _resolve_self_filter(context: Context, filters: dict[str, list[str]]) -> dic
 
 
 def run_node_ps(context: Context, flags: Flags, names: list[str]) -> None:
-    from sampan.cli.commands.nodes.verbs import node_path, resolve_self
+    from sampan.cli.commands.nodes.subcommands import node_path, resolve_self
 
     tasks: list[Task] = []
     failures = []

@@ -7,7 +7,7 @@ networks are kept.
 from functools import partial
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.services.verbs import (
+from sampan.cli.commands.services.subcommands import (
     REFRESH_IMAGE,
     REUSE_REGISTRY_AUTH,
     post_spec,

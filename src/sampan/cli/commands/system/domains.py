@@ -7,11 +7,11 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.output import LIST_FORMAT, Listing
-from sampan.lib import features
-from sampan.lib.domain_names import USER_NAME, normalize_login
-from sampan.lib.labels import DOMAIN_LOGIN
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
+from sampan.wire.extensions import features
+from sampan.wire.extensions.domain_names import USER_NAME, normalize_login
+from sampan.wire.extensions.labels import DOMAIN_LOGIN
 
 _MAX_PASSWORD_BYTES = 72  # bcrypt ignores the rest
 

@@ -10,9 +10,9 @@ from sampan.cli.hints import Any
 from sampan.cli.output import TEMPLATE_STATUS, render_template, unescape
 from sampan.client.api import encode_filters
 from sampan.errors import InvalidArgument
-from sampan.lib.features import RECORDER
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
+from sampan.wire.extensions.features import RECORDER
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def _parse_human_time(text: str) -> str:
     """Convert a duration in label syntax, or a time as `why` prints it, to Unix seconds."""
     import time
 
-    from sampan.wire.recorder.moments import TIME_FORMATS_HINT, parse_past_time_s
+    from sampan.wire.recorder.time_parsing import TIME_FORMATS_HINT, parse_past_time_s
 
     try:
         return str(int(parse_past_time_s(text, time.time())))

@@ -1,13 +1,13 @@
 """`socket create|ls|rm`: restricted API sockets for host processes."""
 
+from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.each import for_each
 from sampan.cli.hints import Any
 from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.client.exchange import quote
-from sampan.lib.features import RESTRICTED_SOCKETS
 from sampan.lib.text.flags import Flag, Flags
+from sampan.wire.extensions.features import RESTRICTED_SOCKETS
 
 _SOCKETS_PATH = "/sampan/sockets"
 _COLUMNS: dict[str, Any] = {

@@ -23,7 +23,7 @@ def _parse_version(version: str) -> tuple[int, ...]:
 def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[str, Any]:
     import platform
 
-    from sampan.lib import provenance
+    from sampan.lib import build_info
 
     api_version = context.client.version or API_VERSION
     if server and server.get("ApiVersion"):
@@ -34,8 +34,8 @@ def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[st
         "ApiVersion": api_version,
         "DefaultAPIVersion": API_VERSION,
         "PythonVersion": platform.python_version(),
-        "GitCommit": provenance.read_commit(),
-        "BuildTime": _format_build_time(provenance.read_build_time()),
+        "GitCommit": build_info.read_commit(),
+        "BuildTime": _format_build_time(build_info.read_build_time()),
         "Os": "linux",
         "Arch": {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine),
         "Context": context.context_name,

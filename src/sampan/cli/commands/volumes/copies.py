@@ -10,10 +10,10 @@ from sampan.cli.human import format_date, parse_seconds
 from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.cli.progress import show_progress
 from sampan.client.exchange import quote
-from sampan.lib import features
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import format_human_size
+from sampan.wire.extensions import features
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 _SNAPSHOT_COLUMNS: Columns = {
     "Name": ("SNAPSHOT", lambda row: row["Name"]),

@@ -6,9 +6,9 @@ from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_date, parse_seconds
 from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.errors import SampanError
-from sampan.lib.features import TRASH_REPLACE
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import format_human_size
+from sampan.wire.extensions.features import TRASH_REPLACE
 
 
 def call_trash_api(context: Context, path: str, query: list[tuple[str, str]] | None = None) -> Any:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.builder.cache.space import NAMESPACE_ARGUMENT, get_cache_namespace
+from sampan.builder.cache.namespace import NAMESPACE_ARGUMENT, get_cache_namespace
 from sampan.builder.entitlements import DEFAULT_ALLOWED, NETWORK_HOST, check_grants, check_step
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import FrontendResult

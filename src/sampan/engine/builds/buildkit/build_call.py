@@ -35,7 +35,7 @@ class BuildCall(Struct, frozen=True, kw_only=True):
     uploads: SessionUploads | None = None
     keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces
     host: HostSettings = field(default_factory=HostSettings)  # for LLB definitions, like `space`
-    space: str = ""  # see builder/cache/space.py
+    space: str = ""  # see builder/cache/namespace.py
 
 
 class CustomFrontend(Struct, frozen=True):

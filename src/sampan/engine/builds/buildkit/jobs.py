@@ -14,8 +14,8 @@ from msgspec import Struct
 from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache.imports import ImportedCache
+from sampan.builder.cache.namespace import NAMESPACE_ARGUMENT
 from sampan.builder.cache.records import SolvedStep
-from sampan.builder.cache.space import NAMESPACE_ARGUMENT
 from sampan.builder.files.context import ContextTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.results import ImageState

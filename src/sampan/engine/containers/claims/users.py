@@ -19,8 +19,8 @@ from sampan.engine.containers.run.starts import StartTracker
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
 from sampan.lib.structs import Collaborator
+from sampan.volumes.location_snapshots import LocationSnapshots
 from sampan.volumes.mount_sources import DataLocation, resolve_location
-from sampan.volumes.place_snapshots import LocationSnapshots
 from sampan.volumes.store import VolumeStore
 
 RESOLVE_TIMEOUT_S = 2.0  # timeout for resolving a path; the unresolved path is used after it

@@ -16,35 +16,28 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.create import resolve, validate, workdir
+from sampan.engine.containers.create.explicit_settings import extract_explicit_settings
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.image_mounts import IMAGE, ImageMounts
 from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.mounts import MountPlan, NoBindSource, plan_mounts
 from sampan.engine.containers.create.names import check_name, generate_name
 from sampan.engine.containers.create.network_plan import plan_networks
-from sampan.engine.containers.create.own_settings import extract_explicit_settings
 from sampan.engine.containers.create.resolve import Defaults
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import Features
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, ContainerLink, MountPoint
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
+from sampan.engine.containers.spec.seccomp_resolver import BUILTIN, UNCONFINED
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, shorten_id
-from sampan.lib.labels import (
-    CONTAINER,
-    UPDATE,
-    check_labels,
-    list_ignored_image_labels,
-    read_labels,
-)
 from sampan.linux.beneath import resolve_beneath
 from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
@@ -55,10 +48,17 @@ from sampan.runtime.emulation import explain_unrunnable
 from sampan.runtime.placeholders import create_placeholders
 from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.spec import apparmor, limits, security_options
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.seccomp import check_profile
 from sampan.store.images import Image, ImageStore
 from sampan.wire.containers import CreateRequest, HostSettings
+from sampan.wire.extensions.labels import (
+    CONTAINER,
+    UPDATE,
+    check_labels,
+    list_ignored_image_labels,
+    read_labels,
+)
 
 
 class CreatedContainer(Struct, frozen=True):

@@ -15,9 +15,9 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import mount_all, unmount_below
 from sampan.store.images import ImageStore

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from sampan.errors import InvalidArgument
-from sampan.lib.portspec import PROTOCOLS, parse_port_range
 from sampan.network.model import PortRequest, PublishedPort, parse_address
 from sampan.wire.containers import ContainerConfig, HostSettings, PortBinding
+from sampan.wire.portspec import PROTOCOLS, parse_port_range
 
 
 class InvalidPortSpec(InvalidArgument):

@@ -10,13 +10,6 @@ from ipaddress import ip_address
 
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import (
-    CONTAINER,
-    HEALTH_ACTIONS,
-    HEALTH_ON_FAILURE,
-    check_labels,
-    read_labels,
-)
 from sampan.runtime import restart
 from sampan.runtime.signals import parse_signal
 from sampan.wire.containers import (
@@ -25,6 +18,13 @@ from sampan.wire.containers import (
     EndpointSettings,
     HealthConfig,
     HostSettings,
+)
+from sampan.wire.extensions.labels import (
+    CONTAINER,
+    HEALTH_ACTIONS,
+    HEALTH_ON_FAILURE,
+    check_labels,
+    read_labels,
 )
 
 _MILLISECOND_NS = 1_000_000

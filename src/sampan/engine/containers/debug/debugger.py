@@ -32,10 +32,10 @@ from sampan.engine.containers.io.exec_process import lookup_user
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.io.session import ProcessSession
 from sampan.engine.containers.live import NotRunning
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound, SystemFailed
 from sampan.lib.ids import ContainerId, ExecId, random_id, shorten_id
 from sampan.store.snapshots import Snapshotter

@@ -7,8 +7,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.errors import Unsupported
+from sampan.lib.dependencies import BUSYBOX
 from sampan.lib.files.linkage import is_static
-from sampan.lib.needs import BUSYBOX
 
 _LIST_TIMEOUT_S = 30
 

@@ -14,18 +14,18 @@ from posixpath import basename, normpath
 
 from sampan.engine.containers.io import injected
 from sampan.engine.containers.io.rootview import RootViews
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.thread_streams import DirectSink, stream_from_thread, stream_to_thread
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.linux.beneath import open_beneath, resolve_beneath
 from sampan.runtime.spec.users import resolve_user
 from sampan.store.trees.apply import extract_archive
 from sampan.store.trees.diff import write_path
 from sampan.wire.archive import PathStat, convert_mode
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 _OPEN_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 # Their files report a size of 0 or 4096 regardless of content.

@@ -16,9 +16,9 @@ from sampan.engine.containers.io.session import (
     parse_detach_keys,
 )
 from sampan.engine.containers.live import WaitOutcome
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.starts import StillStarting
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 

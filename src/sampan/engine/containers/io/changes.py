@@ -10,10 +10,10 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, SampanError, Unsupported
 from sampan.lib.concurrency.thread_streams import DirectSink, stream_from_thread
 from sampan.oci.digest import Digest

@@ -13,7 +13,7 @@ from sampan.engine.containers.io.rootview import open_process_root
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
 from sampan.runtime.spec.apparmor import UNCONFINED
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.users import ProcessUser, resolve_user
 from sampan.runtime.task_spec import LaunchFailed
 from sampan.wire.execs import ExecCreate

@@ -18,16 +18,16 @@ from sampan.engine.containers.io import session as sessions
 from sampan.engine.containers.io.exec_process import lookup_user, make_process
 from sampan.engine.containers.io.session import ProcessSession, ReadyStreamSource, parse_detach_keys
 from sampan.engine.containers.live import NotRunning
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, Internal, InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.workers import shield
 from sampan.lib.ids import ContainerId, ExecId, random_id
 from sampan.lib.spans import span
 from sampan.runtime.exec_task import ExecTask
 from sampan.runtime.monitor_control import MonitorGone
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.task_spec import ExecSpec, LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecInspect, ExecProcess, ExecStart
 from sampan.wire.stdcopy import Demultiplexer

@@ -14,8 +14,8 @@ from urllib.parse import quote_plus
 
 from msgspec import Struct
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.logs import reader
 from sampan.logs.journal import JournalReader

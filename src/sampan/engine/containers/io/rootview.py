@@ -19,12 +19,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.etc_files import find_etc_paths
-from sampan.engine.containers.spec.shifted_volumes import IdMappedVolumes
+from sampan.engine.containers.spec.idmapped_volumes import IdMappedVolumes
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound
 from sampan.linux.beneath import bind_beneath, open_beneath
 from sampan.linux.file_owner import act_as

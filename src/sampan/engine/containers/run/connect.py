@@ -17,11 +17,11 @@ from sampan.engine.containers.create.network_plan import (
     make_endpoint_request,
 )
 from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, NetworkMembership, with_network
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.spec.etc_files import EtcFiles
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.network.model import (

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from sampan.engine.containers import record
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.live import WaitOutcome
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.volumes import VolumeInUse, Volumes
 from sampan.errors import NotFound
 from sampan.lib.ids import ContainerId

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import ContainerId
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.network.model import BRIDGE
 from sampan.wire.containers import HostSettings
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 FindContainer = Callable[[str], Container | None]
 

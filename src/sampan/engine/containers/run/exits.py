@@ -24,22 +24,22 @@ from sampan.engine.causes import ENGINE, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.io.logs import ContainerLogs
 from sampan.engine.containers.live import WaitOutcome
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.deletion import ContainerDeleter
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.restart_policy import RestartManager
 from sampan.engine.containers.run.run_resources import RunResources, gather_all
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.events import ContainerRunExit
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import ContainerId
-from sampan.lib.labels import TRASH
 from sampan.lib.log import fields
 from sampan.lib.spans import span
 from sampan.runtime.restart import RestartDecision
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import ExitStatus
+from sampan.wire.extensions.labels import TRASH
 
 log = logging.getLogger(__name__)
 

@@ -21,16 +21,16 @@ from msgspec import field
 from sampan.engine.causes import HEALTH_CHECK, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.io.execs import Execs
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container, HealthResult
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run import health_rules as rules
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound, NotModified, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
-from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
+from sampan.wire.extensions.labels import HEALTH_ON_FAILURE
 
 log = logging.getLogger(__name__)
 

@@ -21,6 +21,7 @@ from sampan.engine.containers.create.links import make_link_rules
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import Features, list_all_port_requests
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import (
     ROLE_RETIRED,
     ROLE_START_FIRST,
@@ -30,7 +31,6 @@ from sampan.engine.containers.record import (
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.network.endpoints import find_gateway_endpoint

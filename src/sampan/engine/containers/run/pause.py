@@ -10,8 +10,8 @@ from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.live import NotRunning
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 from sampan.linux.privileges import PrivilegedFeature, read_privileges

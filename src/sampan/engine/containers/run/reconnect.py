@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from sampan.engine.causes import caused_by
 from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import HEALTH_STARTING, Container, NetworkShare
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.dependencies import (
@@ -28,7 +29,6 @@ from sampan.engine.containers.run.dependencies import (
     replace_namespace_owner,
 )
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotModified, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId

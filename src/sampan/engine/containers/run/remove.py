@@ -13,13 +13,13 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers import record
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.deletion import ContainerDeleter
 from sampan.engine.containers.run.dependencies import is_reconnecting
 from sampan.engine.containers.run.run_resources import gather_all
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime

@@ -4,9 +4,9 @@ from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.create.names import InvalidName, check_name
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.registry import ContainerNameTaken
 from sampan.engine.containers.run.networking import Networking
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, InvalidArgument
 
 

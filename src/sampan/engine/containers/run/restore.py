@@ -21,11 +21,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from sampan.engine.containers import record
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.run_resources import RunResources
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.update import Updater
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId

@@ -21,7 +21,7 @@ from pathlib import Path
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.errors import NotFound
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.ids import ContainerId

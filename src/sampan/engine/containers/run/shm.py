@@ -7,9 +7,9 @@ of x. The tmpfs is mounted at <exec-root>/shm/<id> during a run, and bind-mounte
 
 from pathlib import Path
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import KernelMount, mount_all, unmount
 

@@ -17,6 +17,7 @@ from sampan.engine.causes import RESTART_POLICY, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.claims.claims import DataNotRestored
 from sampan.engine.containers.io.attach_hub import AttachHub
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run import dependencies
 from sampan.engine.containers.run.deletion import ContainerDeleter
@@ -27,7 +28,6 @@ from sampan.engine.containers.run.run_resources import AcquiredResources, RunRes
 from sampan.engine.containers.run.starts import StillStarting
 from sampan.engine.containers.spec.bundle import BundleWriter
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import (
     Conflict,
     Internal,

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from sampan.engine.causes import SHUTDOWN, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.live import WaitOutcome
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, NetworkShare
 from sampan.engine.containers.registry import LOCK_TIMEOUT_S, NoSuchContainer
 from sampan.engine.containers.run.dependencies import (
@@ -27,7 +28,6 @@ from sampan.engine.containers.run.dependencies import (
 from sampan.engine.containers.run.restart_policy import RestartManager
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, Internal, NotModified, Unavailable
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields

@@ -14,14 +14,14 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, SampanError
 from sampan.linux.cgroups import CgroupLayout, CgroupLimits, DeviceLimit
 from sampan.runtime import restart
 from sampan.runtime.spec import limits
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS, build_block_io_limits
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.scope_limits import update_scope_limits
 from sampan.runtime.spec.supported_limits import discard_unsupported
 from sampan.wire.container_views import UpdateRequest

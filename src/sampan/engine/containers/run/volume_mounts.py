@@ -7,8 +7,8 @@ that mount, and it is unmounted when the last of them exits.
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.volumes.store import VolumeStore
 
 

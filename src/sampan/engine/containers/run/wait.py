@@ -11,8 +11,8 @@ from functools import partial
 from msgspec import Struct
 
 from sampan.engine.containers.live import WaitOutcome
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
 

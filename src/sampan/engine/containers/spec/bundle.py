@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create import links, workdir
 from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, Health
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.health_rules import make_probe
@@ -25,12 +26,11 @@ from sampan.engine.containers.spec import environment, etc_files
 from sampan.engine.containers.spec import mounts as spec_mounts
 from sampan.engine.containers.spec.etc_files import EtcFiles, EtcFilesInput, find_etc_paths
 from sampan.engine.containers.spec.flat_binds import add_submount_binds
+from sampan.engine.containers.spec.idmapped_volumes import IdMappedVolumes
 from sampan.engine.containers.spec.mount_destinations import resolve_destinations
 from sampan.engine.containers.spec.namespaces import NamespaceResolver, RunNamespaces
-from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
-from sampan.engine.containers.spec.shifted_volumes import IdMappedVolumes
+from sampan.engine.containers.spec.seccomp_resolver import SeccompResolver
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, NotFound
 from sampan.linux.file_owner import act_as
 from sampan.network.model import BRIDGE
@@ -38,7 +38,7 @@ from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.monitor import files as smallfiles
 from sampan.runtime.placeholders import create_placeholders
 from sampan.runtime.spec import apparmor, devices, security_options
-from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.spec_builder import SpecInput, SpecMount, build_spec, list_capabilities
 from sampan.runtime.spec.users import resolve_user
 from sampan.wire.containers import ContainerConfig, Ulimit

@@ -41,7 +41,7 @@ def build(
     """Return the container's mounts for config.json, parents first. Blocks.
 
     Subpaths of volumes are mounted below `pin_dir` until `stack` is closed. `map_mount` may replace
-    each mount's source (see shifted_volumes.py).
+    each mount's source (see idmapped_volumes.py).
     """
     mounts = [
         _to_spec_mount(map_mount(_pin_subpath(point, pin_dir, stack))) for point in container.mounts

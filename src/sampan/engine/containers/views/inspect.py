@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.create.links import format_link
 from sampan.engine.containers.features import Features, hide_feature_ports
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, RunState
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.containers.views.parts import (
     make_health_view,
     make_mount_views,

@@ -13,17 +13,17 @@ from msgspec.structs import replace
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.features import Features, hide_feature_ports
 from sampan.engine.containers.kinds import TASK
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import HEALTH_NONE, ROLE_STOP_FIRST, Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.oci.digest import Digest
 from sampan.store.images import ImageStore
 from sampan.wire.container_views import ContainerSummary
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.images import OciDescriptor
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerOperation
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS

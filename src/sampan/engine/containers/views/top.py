@@ -11,9 +11,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.containers.operation import ContainerOperation
 from sampan.errors import Conflict, Internal, InvalidArgument, Unavailable
-from sampan.lib.needs import PS
+from sampan.lib.dependencies import PS
 from sampan.linux.cgroups import CgroupLayout
 
 PS_TIMEOUT_S = 10

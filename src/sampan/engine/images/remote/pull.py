@@ -37,7 +37,7 @@ from sampan.engine.images.remote.fetch_layers import (
     LayerState,
 )
 from sampan.engine.images.remote.layer_tasks import run_concurrently
-from sampan.engine.images.remote.proof import DiffIdsMismatch, ImageSourceVerifier
+from sampan.engine.images.remote.source_verification import DiffIdsMismatch, ImageSourceVerifier
 from sampan.errors import Denied, SampanError, Unsupported
 from sampan.lib.ids import shorten_id
 from sampan.oci import image_config
@@ -94,7 +94,7 @@ class Puller(StoreUser, kw_only=True):
     ) -> AsyncIterator[Progress]:
         """Pull an image, or all tags if none is named, yielding progress; closing stops it.
 
-        With `verify_source`, local layers count only if the registry has them too (proof.py).
+        With `verify_source`, local layers count only if the registry has them too (source_verification.py).
         Publishes a "pull" event. Raises InvalidReference, NotFound, Unreachable, ErrorResponse.
         """
         reference = _parse_pull_name(name, tag)

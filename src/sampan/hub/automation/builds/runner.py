@@ -13,9 +13,9 @@ from pathlib import Path
 from msgspec import field
 
 from sampan.hub.automation.builds import queue
+from sampan.hub.automation.builds.executor import AutomatedBuildExecutor, AutomatedBuildOutcome
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
-from sampan.hub.automation.builds.work import AutomatedBuildExecutor, AutomatedBuildOutcome
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import TaskGroup, run_periodically

@@ -9,7 +9,7 @@ from sampan.hub.accounts.names import InvalidField
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import Account
 from sampan.hub.web.views.login import send_confirmation_email
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:

@@ -11,13 +11,13 @@ from sampan.hub.accounts import invitations, links, two_factor, users
 from sampan.hub.accounts.repository_access import select_repositories
 from sampan.hub.accounts.schema import organisations
 from sampan.hub.accounts.users import Account
-from sampan.hub.automation.handover import change_rights
-from sampan.hub.company import people
+from sampan.hub.automation.ownership_transfer import change_rights
 from sampan.hub.db.rows import count_rows
 from sampan.hub.db.schema import blobs, tags
 from sampan.hub.repositories import stats
+from sampan.hub.sso import identities
 from sampan.hub.web.attention import list_failures
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 PAGE_SIZE = 50
 
@@ -135,7 +135,7 @@ def disable_two_factor(request: WebRequest, connection: Connection) -> ViewResul
 
 def unlink(request: WebRequest, connection: Connection) -> ViewResult:
     """Unlink an account from single sign-on, revoking its tokens, sessions and admin status."""
-    people.release_account(connection, _get_user(request, connection))
+    identities.release_account(connection, _get_user(request, connection))
     return request.redirect(f"/admin/users/{request.get_path_param('name')}", note="saved")
 
 

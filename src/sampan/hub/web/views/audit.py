@@ -9,7 +9,7 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument
 from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after, list_entries
 from sampan.hub.web.frames import make_owner_renderer
-from sampan.hub.web.visit import ViewResult, WebRequest
+from sampan.hub.web.web_request import ViewResult, WebRequest
 
 PAGE_SIZE = 50
 _DAY_NS = 86400 * 10**9

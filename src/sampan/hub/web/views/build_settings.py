@@ -10,7 +10,7 @@ from sampan.hub.automation.builds import sources
 from sampan.hub.automation.builds.rules import BRANCH, TAG, BuildRule
 from sampan.hub.automation.builds.sources import POLL_CHOICES_S
 from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 POLL_LABELS = dict(
     zip(

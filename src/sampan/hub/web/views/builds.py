@@ -21,7 +21,13 @@ from sampan.hub.automation.builds.queue import AutomatedBuild, BuildNotFound, Bu
 from sampan.hub.automation.rights import explain_lost_access
 from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
 from sampan.hub.web.views.live import LogAccessLost, stream_log
-from sampan.hub.web.visit import Page, SignInRequired, ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import (
+    Page,
+    SignInRequired,
+    ViewResult,
+    WebRequest,
+    rerender_on_error,
+)
 from sampan.lib.units import NANOS
 
 BUILDS_PER_PAGE = 20

@@ -7,7 +7,7 @@ from sqlalchemy import Connection
 from sampan.hub.contents.search import Findings, ScanResult, find_images, find_scan
 from sampan.hub.repositories import tags
 from sampan.hub.web.frames import make_repository_renderer
-from sampan.hub.web.visit import Page, ViewResult, WebRequest
+from sampan.hub.web.web_request import Page, ViewResult, WebRequest
 
 PAGE_SIZE = 50
 

@@ -10,7 +10,7 @@ from sqlalchemy import Connection
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.repositories import catalog
-from sampan.hub.web.visit import (
+from sampan.hub.web.web_request import (
     THEME_COOKIE,
     THEMES,
     YEAR_S,

@@ -9,7 +9,7 @@ from sampan.hub.accounts import invitations
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.web.views.admin import show_users_page
 from sampan.hub.web.views.organisations import show_members_page
-from sampan.hub.web.visit import View, ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import View, ViewResult, WebRequest, rerender_on_error
 
 MAX_INVITEES = 50
 

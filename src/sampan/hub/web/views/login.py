@@ -9,7 +9,12 @@ from sampan.hub.accounts.names import check_email, check_namespace, check_passwo
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.two_factor import TicketExpired, WrongCode
 from sampan.hub.accounts.users import Account
-from sampan.hub.web.visit import SESSION_COOKIE, ViewResult, WebRequest, sanitize_redirect_path
+from sampan.hub.web.web_request import (
+    SESSION_COOKIE,
+    ViewResult,
+    WebRequest,
+    sanitize_redirect_path,
+)
 
 
 async def send_confirmation_email(request: WebRequest, account: Account) -> None:

@@ -8,12 +8,12 @@ from sampan.errors import AlreadyExists, Conflict, InvalidArgument
 from sampan.hub.accounts import invitations, organisations, teams, users
 from sampan.hub.accounts.names import OFFICIAL_NAMESPACE
 from sampan.hub.accounts.permissions import OrgRole
-from sampan.hub.automation.handover import (
+from sampan.hub.automation.ownership_transfer import (
     change_member,
     change_two_factor_required,
 )
 from sampan.hub.web.frames import ORGANISATION_PAGE, make_organisation_renderer
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 ROLE_LABELS = {
     OrgRole.OWNER: "Owner: full access",

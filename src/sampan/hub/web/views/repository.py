@@ -11,7 +11,7 @@ from sampan.hub.repositories.history import pair_with_layers
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import releases
 from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
-from sampan.hub.web.visit import Page, ViewResult, WebRequest
+from sampan.hub.web.web_request import Page, ViewResult, WebRequest
 
 TAGS_PER_PAGE = 25
 MAX_CONFIG_BYTES = 1 << 20

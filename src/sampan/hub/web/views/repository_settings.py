@@ -11,7 +11,7 @@ from sampan.hub.repositories import edits, moves
 from sampan.hub.v2 import releases
 from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
 from sampan.hub.web.pages import change_query
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 
 def show_new(request: WebRequest, connection: Connection) -> ViewResult:

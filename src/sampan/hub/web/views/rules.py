@@ -6,10 +6,10 @@ import msgspec
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.retention import rules, tidier
+from sampan.hub.retention import enforcement, rules
 from sampan.hub.retention.retention import BadTagRule, RetentionRule, check_rule
 from sampan.hub.web.frames import REPOSITORY_PAGE, make_owner_renderer, make_repository_renderer
-from sampan.hub.web.visit import FormFields, ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import FormFields, ViewResult, WebRequest, rerender_on_error
 
 NUMBER_FIELDS = ("newest", "younger_days", "pulled_days")
 PATTERN_FIELDS = ("keep", "only")
@@ -82,7 +82,7 @@ def save_retention(request: WebRequest, connection: Connection) -> ViewResult:
     repository = request.require_right(connection).repository
     (rule, preview_token) = _read_rule(request.form)
     if rule and preview_token:
-        decisions = tidier.preview(connection, repository.id, rule)
+        decisions = enforcement.preview(connection, repository.id, rule)
         return show(request, connection, decisions=decisions, seen_rule=preview_token)
     rules.set_retention(connection, repository.id, rule)
     return request.redirect_to_repository(repository, "/rules")
@@ -105,7 +105,7 @@ def save_namespace(request: WebRequest, connection: Connection) -> ViewResult:
     name = request.require_namespace_owner(connection, "name")
     (rule, preview_token) = _read_rule(request.form)
     if rule and preview_token:
-        decisions = tidier.preview_namespace(connection, name, rule)
+        decisions = enforcement.preview_namespace(connection, name, rule)
         return show_namespace(request, connection, decisions=decisions, seen_rule=preview_token)
     rules.set_namespace_retention(connection, name, rule)
     return request.redirect(f"/u/{name}/rules", note="saved")

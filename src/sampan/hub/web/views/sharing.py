@@ -7,7 +7,7 @@ from sampan.hub.accounts import organisations, teams, users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.db.schema import ORGANISATION
 from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 ROLE_LABELS = {
     Role.READ: "Read: pull",

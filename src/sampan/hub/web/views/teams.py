@@ -7,7 +7,7 @@ from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.organisations import MemberNotFound
 from sampan.hub.accounts.repository_access import filter_visible_paths
 from sampan.hub.web.frames import ORGANISATION_PAGE, make_organisation_renderer
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 
 def show_all(request: WebRequest, connection: Connection) -> ViewResult:

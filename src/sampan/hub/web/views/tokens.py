@@ -10,7 +10,7 @@ from sampan.hub.accounts import access_tokens, organisation_tokens
 from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.web.frames import ORGANISATION_PAGE, make_organisation_renderer
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 DAY_NS = 24 * 3600 * 10**9
 LIFETIME_LABELS = {"30": "30 days", "90": "90 days", "365": "a year", "": "never"}

@@ -9,7 +9,7 @@ from sampan.hub.accounts import two_factor, users
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.two_factor import DIGITS, STEP_S, WrongCode
 from sampan.hub.accounts.users import Account
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 
 def make_qr_code(secret: str, *, name: str, host: str) -> str:

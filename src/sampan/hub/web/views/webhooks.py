@@ -12,7 +12,7 @@ from sampan.hub.automation.rights import can_act, choose_webhook_holder
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.hooks import Webhook, WebhookNotFound
 from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
-from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
+from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 DELIVERIES_PER_PAGE = 20
 

@@ -29,7 +29,7 @@ from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
-from sampan.server.old_creation import adapt_request
+from sampan.server.legacy_create import adapt_request
 from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest

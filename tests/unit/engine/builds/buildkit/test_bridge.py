@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.builder.cache.space import NAMESPACE_ARGUMENT
+from sampan.builder.cache.namespace import NAMESPACE_ARGUMENT
 from sampan.builder.entitlements import NotEntitled
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import FrontendResult

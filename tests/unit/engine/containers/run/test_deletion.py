@@ -3,7 +3,7 @@ from unittest.mock import AsyncMock
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.run.deletion import ContainerDeleter
-from sampan.engine.trash.keeper import TrashKeeper
+from sampan.engine.trash.container_trash import TrashKeeper
 from sampan.engine.volumes import Volumes
 from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Documents

@@ -16,13 +16,13 @@ from sampan.compose.api import Json
 from sampan.compose.apply.changes import PlanOutdated, ProjectChanges, make_change_id
 from sampan.compose.apply.rollback import Rollback, check_bind_sources
 from sampan.compose.apply.target import translate_files, translate_hooks
-from sampan.compose.plan.guards import list_reopened_ports, list_weakened_labels
 from sampan.compose.plan.observe import list_containers
+from sampan.compose.plan.restrictions import list_reopened_ports, list_weakened_labels
 from sampan.errors import SampanError
-from sampan.lib.features import PROJECT_CHANGES
 from sampan.lib.ids import describe_volume
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import format_human_duration
+from sampan.wire.extensions.features import PROJECT_CHANGES
 
 
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:

@@ -12,8 +12,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
+from sampan.builder.cache.namespace import get_cache_namespace
 from sampan.builder.cache.records import SolvedStep
-from sampan.builder.cache.space import get_cache_namespace
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile

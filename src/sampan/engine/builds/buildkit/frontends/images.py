@@ -28,8 +28,8 @@ from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.ids import random_id
 from sampan.oci.reference import parse_reference
 from sampan.rpc.connection import GrpcConnection, Handler
-from sampan.rpc.nested import PipeTunnel
 from sampan.rpc.streams import GrpcStream
+from sampan.rpc.tunnels import PipeTunnel
 from sampan.store.images import Image
 from sampan.wire.buildkit.common import WorkerRecord
 from sampan.wire.containers import HostSettings

@@ -17,7 +17,7 @@ from sampan.engine.builds.buildkit.gateway.methods import SERVICE, make_methods
 from sampan.engine.builds.buildkit.worker import WorkerDescription
 from sampan.rpc.calls import call_unary
 from sampan.rpc.connection import GrpcConnection
-from sampan.rpc.nested import PipeTunnel
+from sampan.rpc.tunnels import PipeTunnel
 from sampan.wire.buildkit.common import Code, Status
 from sampan.wire.buildkit.control import SolveRequest
 from sampan.wire.buildkit.gateway import PongResponse, ReturnRequest

@@ -1,0 +1,275 @@
+"""Save the trees of a backup, each group at a single point in time.
+
+restic first reads all files while the containers run. What has changed meanwhile is copied to the
+local disk, before and during a short pause of the group's writers, and restic reads the copies
+afterwards (changes.py). If the copies don't fit on disk, restic reads the files during the pause.
+
+Large files that will change again are left out of the first pass, and copied during it.
+"""
+
+import hashlib
+import os
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
+
+from sampan.backup_worker.model import SavedChanges, SavedGroup, SavedTree
+from sampan.backup_worker.output import send
+from sampan.backup_worker.restic import ResticBackupResult, escape_path
+from sampan.backup_worker.saving.changes import (
+    ChangeCopy,
+    FirstScan,
+    can_reflink,
+    measure_spare_bytes,
+)
+from sampan.backup_worker.saving.pausing import WriterPause
+from sampan.backup_worker.scanning import rescan
+from sampan.backup_worker.session import BackupSession, format_error
+from sampan.backup_worker.staging import InsufficientDiskSpace
+from sampan.errors import Cancelled, SampanError
+from sampan.volumes.directories import remove_directory
+
+_LARGE_FILE_BYTES = 1 << 24  # a busy file of this size is read only once: from its copy
+_MAX_SKIPPED_FILES = 200  # each is a command-line argument of restic
+_STALL_TIMEOUT_S = 10.0  # for a restic that makes no progress in a pause
+
+PauseFactory = Callable[[SavedGroup], AbstractContextManager[WriterPause]]
+
+
+class TreeReader:
+    """Saves trees and records their snapshots, sizes and errors. `parts` are the new snapshots.
+
+    `written` has the paths of the trees that containers can write to, and `running` those that have
+    a running writer.
+    """
+
+    def __init__(
+        self,
+        session: BackupSession,
+        first_scan: FirstScan,
+        pause: PauseFactory,
+        *,
+        written: Collection[str],
+        running: Collection[str],
+    ) -> None:
+        self._session = session
+        self._first_scan = first_scan
+        self._pause = pause
+        self._written = written
+        self._running = running
+        self._first_pass = ResticBackupResult()
+        self._precopies: dict[SavedTree, ChangeCopy] = {}  # begun during the first pass
+        self._copies: list[ChangeCopy] = []  # finished, and not read yet
+        self.parts: set[str] = set()
+
+    def save(self, groups: Sequence[SavedGroup], parent: str) -> None:
+        """Save all trees; `parent` is the first snapshot of the last backup, or "".
+
+        Removes the trees that weren't saved from their groups.
+        """
+        trees = [tree for group in groups for tree in group.trees]
+        options = ["--tag=sampan=files", *([f"--parent={parent}"] if parent else [])]
+        skipped = self._choose_skipped(trees)
+        # A first backup takes long, and may need the disk space for its repository.
+        with self._precopy(skipped if parent else {}):
+            self._first_pass = self._save_directly(trees, options, skipped=skipped)
+        for group in groups:
+            changed = [
+                tree for tree in group.trees if tree.snapshot and self._needs_second_pass(tree)
+            ]
+            try:
+                if changed:
+                    self._capture_consistent_state(group, changed)
+            except (SampanError, OSError) as error:
+                for tree in changed:
+                    tree.flaw = format_error(error)
+        self._save_copies()
+        for group in groups:
+            group.trees = [tree for tree in group.trees if tree.entries and tree.snapshot]
+
+    def _choose_skipped(self, trees: list[SavedTree]) -> dict[str, SavedTree]:
+        """Map the large files that will change again to their trees, as far as their copies fit."""
+        work_dir = self._session.work
+        spare_bytes = measure_spare_bytes(work_dir) // 2  # the rest is for unforeseen changes
+        skipped: dict[str, SavedTree] = {}
+        for tree in trees:
+            busy = (
+                self._first_scan.select_busy(tree, _LARGE_FILE_BYTES)
+                if tree.path in self._running
+                else {}
+            )
+            busy.pop(tree.path, None)
+            needed_bytes = 0 if not busy or can_reflink(tree, work_dir) else sum(busy.values())
+            if needed_bytes <= max(spare_bytes, 0):
+                spare_bytes -= needed_bytes
+                skipped |= dict.fromkeys(busy, tree)
+        return dict(list(skipped.items())[:_MAX_SKIPPED_FILES])
+
+    @contextmanager
+    def _precopy(self, files: Mapping[str, SavedTree]) -> Iterator[None]:
+        """Copy files in a thread during the block, and wait for the rest unless the block fails."""
+        has_failed = threading.Event()
+
+        def check_abort() -> None:
+            if has_failed.is_set():
+                raise Cancelled("the backup has failed")
+
+        self._precopies = {tree: self._take_copy(tree) for tree in set(files.values())}
+        with ThreadPoolExecutor(1) as pool:
+            for path, tree in files.items():
+                pool.submit(self._precopies[tree].precopy, path, check_abort)
+            try:
+                yield
+            except BaseException:
+                has_failed.set()
+                raise
+
+    def _take_copy(self, tree: SavedTree) -> ChangeCopy:
+        """Remove and return the tree's pre-copy, or else create a new copy."""
+        if tree in self._precopies:
+            return self._precopies.pop(tree)
+        name = hash_text(tree.title + tree.engine_file)
+        return ChangeCopy(tree, self._session.work / "changes" / name, self._first_scan)
+
+    def _needs_second_pass(self, tree: SavedTree) -> bool:
+        """Return whether the tree may differ from the first pass. May rescan and update it."""
+        has_missing_entries = (
+            not tree.flaw and self._first_pass.entries[tree.stored] != tree.entries
+        )
+        return tree.path in self._written or has_missing_entries or rescan(tree)
+
+    def _capture_consistent_state(self, group: SavedGroup, trees: list[SavedTree]) -> None:
+        """Capture a consistent state of the trees.
+
+        If copies of the changes don't fit on disk, restic reads the trees during the pause.
+        """
+        try:
+            self._copy_changes(group, trees)
+        except InsufficientDiskSpace as error:
+            if self._copies or self._precopies:  # free the space of the other groups' copies
+                while self._precopies:
+                    remove_directory(self._precopies.popitem()[1].directory)
+                self._save_copies()
+                self._capture_consistent_state(group, trees)
+                return
+            send(warning=f"Warning: {group.name} is read during its pause: {error.message}")
+            with self._pause(group) as pause:
+                self._save_during_pause(trees, pause)
+
+    def _copy_changes(self, group: SavedGroup, trees: list[SavedTree]) -> None:
+        """Copy the changes, with a final pass in a pause.
+
+        A failed pause sets each tree's `flaw`.
+        """
+        copies = [self._take_copy(tree) for tree in trees]
+        try:
+            for copy in copies:
+                copy.update(self._first_pass, skip_recent=True)
+            flaw = self._update_in_pause(group, copies)
+            for copy in copies:
+                if flaw:
+                    copy.update(self._first_pass)
+                copy.finish(flaw)
+        except BaseException:
+            for copy in copies:
+                remove_directory(copy.directory)
+            raise
+        self._copies += [copy for copy in copies if copy.entries]
+
+    def _update_in_pause(self, group: SavedGroup, copies: list[ChangeCopy]) -> str:
+        """Update the copies in a pause; return why they are inconsistent, or "".
+
+        Raises InsufficientDiskSpace.
+        """
+        try:
+            with self._pause(group) as pause:
+                for copy in copies:
+                    copy.update(self._first_pass, pause.check_deadline)
+        except InsufficientDiskSpace:
+            raise
+        except SampanError as error:
+            return format_error(error)
+        return ""
+
+    def _save_copies(self) -> None:
+        """Back up the finished copies and remove them. A failure sets each tree's `flaw`."""
+        copies = self._copies
+        self._copies = []
+        if not copies:
+            return
+        paths = [str(copy.directory) for copy in copies]
+        try:
+            options = ["--tag=sampan=changes", "--force"]  # the copies have no parent snapshot
+            result = self._session.restic.save_paths(
+                paths, [], options, self._session.steps.report_progress
+            )
+        except SampanError as error:
+            for copy in copies:
+                copy.tree.flaw = format_error(error)
+            return
+        finally:
+            for copy in copies:
+                remove_directory(copy.directory)
+        self.parts.add(result.snapshot)
+        for copy, path in zip(copies, paths, strict=True):
+            tree = copy.tree
+            tree.snapshot += f"+{result.snapshot}"
+            tree.changes = SavedChanges(tree.stored, path)
+            tree.flaw = tree.flaw or result.errors.get(path, "")
+            if missing := copy.entries - result.entries[path]:
+                _record_missing_entries(tree, tree.entries - missing)
+
+    def _save_during_pause(self, trees: list[SavedTree], pause: WriterPause) -> None:
+        """Back up the trees directly while their writers are paused."""
+        for tree in trees:
+            rescan(tree, pause.check_deadline)
+        options = ["--tag=sampan=moment", f"--parent={self._first_pass.snapshot}"]
+        result = self._save_directly(trees, options, pause=pause)
+        for tree in trees:
+            saved = result.entries[tree.stored]
+            # Else a host process writes.
+            if saved != tree.entries and not rescan(tree, pause.check_deadline):
+                _record_missing_entries(tree, saved)
+            tree.entries = saved
+
+    def _save_directly(
+        self,
+        trees: list[SavedTree],
+        options: list[str],
+        skipped: Collection[str] = (),
+        pause: WriterPause | None = None,
+    ) -> ResticBackupResult:
+        """Back up the trees directly, and set each tree's `snapshot` and `flaw`."""
+        trees = [tree for tree in trees if tree.entries and os.path.lexists(tree.stored)]
+        if not trees:
+            return ResticBackupResult()
+        patterns = list(map(escape_path, skipped))
+        for tree in trees:
+            patterns += map(escape_path, tree.list_excluded(tree.stored))
+            patterns += [escape_path(tree.stored, subpattern=pattern) for pattern in tree.patterns]
+        total_bytes = sum(tree.size_bytes for tree in trees)
+        result = self._session.restic.save_paths(
+            [tree.stored for tree in trees],
+            patterns,
+            options,
+            partial(self._session.steps.report_progress, total_bytes=total_bytes),
+            check_abort=pause.check_deadline if pause else lambda: None,
+            stall_timeout_s=_STALL_TIMEOUT_S if pause and pause.has_writers else None,
+        )
+        self.parts.add(result.snapshot)
+        for tree in trees:
+            tree.snapshot = result.snapshot
+            tree.flaw = result.errors.get(tree.stored, "")
+        return result
+
+
+def _record_missing_entries(tree: SavedTree, saved: int) -> None:
+    """Set the tree's entry count to `saved`, and its `flaw` if it has none yet."""
+    tree.flaw = tree.flaw or f"restic has saved {saved} of its {tree.entries} files and directories"
+    tree.entries = saved
+
+
+def hash_text(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]

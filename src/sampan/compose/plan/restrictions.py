@@ -1,0 +1,50 @@
+"""Find the access restrictions that a rollback would remove from a container. Pure."""
+
+from collections.abc import Mapping, Sequence
+
+from sampan.wire.extensions.labels import DOMAIN, DOMAIN_LOGIN, SOCKET, SOCKET_LEVELS, read_labels
+
+Bindings = Mapping[str, Sequence[Mapping[str, str]] | None]  # a HostConfig's PortBindings
+
+_WILDCARD_ADDRESSES = frozenset(("", "0.0.0.0", "::"))
+
+
+def list_weakened_labels(current: Mapping[str, str], previous: Mapping[str, str]) -> list[str]:
+    """Describe the access that the previous labels allow and the current labels deny."""
+    current = read_labels(current)
+    previous = read_labels(previous)
+    warnings = []
+    if DOMAIN_LOGIN in current and DOMAIN in previous:
+        if DOMAIN_LOGIN not in previous:
+            warnings.append("its site requires no password")
+        elif restored := _split_logins(previous) - _split_logins(current):
+            users = sorted(login.partition(":")[0] for login in restored)
+            warnings.append(f"its site accepts the previous password of {', '.join(users)} again")
+    if _rank_socket(previous) > _rank_socket(current):
+        level = previous.get(SOCKET, "unrestricted, if it mounts one")
+        warnings.append(f"its socket access level becomes {level}")
+    return warnings
+
+
+def list_reopened_ports(current: Bindings, previous: Bindings) -> list[str]:
+    """Describe the ports that only the previous version publishes on all host addresses."""
+    reopened = _list_open_ports(previous) - _list_open_ports(current)
+    return [f"port {port} is no longer restricted to one host address" for port in sorted(reopened)]
+
+
+def _split_logins(labels: Mapping[str, str]) -> set[str]:
+    return {login.strip() for login in labels[DOMAIN_LOGIN].split(",")}
+
+
+def _rank_socket(labels: Mapping[str, str]) -> int:
+    """Rank the socket access level; a missing or unknown level is the most permissive."""
+    level = labels.get(SOCKET)
+    return SOCKET_LEVELS.index(level) if level in SOCKET_LEVELS else len(SOCKET_LEVELS)
+
+
+def _list_open_ports(bindings: Bindings) -> set[str]:
+    return {
+        port
+        for port, published in bindings.items()
+        if any(binding.get("HostIp", "") in _WILDCARD_ADDRESSES for binding in published or ())
+    }

@@ -1,0 +1,465 @@
+"""Build a subject's timeline from its recorded facts, for `why`, `logs --previous` and alerts.
+
+The headline is the open problem, or else the last failure. If that failure is a day old, or the
+subject recovered and was then stopped, the headline is the last operation on the subject. A failed
+update is no longer the headline once a later deploy has replaced the container.
+"""
+
+import re
+import time
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from heapq import merge
+from itertools import chain
+from operator import attrgetter
+
+import msgspec
+from msgspec.structs import replace
+
+from sampan.engine.containers.io.logs import ContainerLogs
+from sampan.engine.containers.kinds import JOB_RUN, TASK
+from sampan.engine.containers.live import LiveContainers
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.symptoms import SymptomKind, find_symptom
+from sampan.engine.containers.views.parts import format_status
+from sampan.engine.trash.store import Trash
+from sampan.engine.updates.history import ProjectHistories
+from sampan.errors import NotFound, Unavailable
+from sampan.lib.go.gotime import now_ns
+from sampan.lib.ids import shorten_id
+from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
+from sampan.recorder import facts, names, traffic
+from sampan.recorder.facts import (
+    ENDING_KINDS,
+    Problem,
+    add_text,
+    find_subject,
+    make_command,
+    sanitize_line,
+)
+from sampan.recorder.messages import QueuedMessage, make_message
+from sampan.recorder.store import RecorderStore, decode_row
+from sampan.wire.extensions.labels import TRASH
+from sampan.wire.recorder.formatting import format_rough_duration
+from sampan.wire.recorder.records import Advice, Diagnosis, RecordedFact, RunLine, SubjectTimeline
+from sampan.wire.recorder.subjects import is_service
+
+DAY_S = 86400
+_MAX_FACTS = 2000
+_MAX_SHOWN_LINES = 10
+_MAX_RENAMES = 5
+_MINOR_KINDS = frozenset({facts.HEALTHY, facts.OVER, facts.TRIAL, facts.OTHER})
+_REPEATED_KINDS = {
+    facts.OOM: {facts.MEMORY},
+    facts.SUCCEEDED: ENDING_KINDS,
+    facts.FAILED: facts.CRASH_KINDS,
+}
+_CHANGE_KINDS_SQL = f"'{facts.UPDATED}', '{facts.CHANGED}', '{facts.UPDATE_FAILED}'"
+_CONTEXT_KINDS_SQL = {
+    facts.REMOVED: f"'{facts.STOPPED}', '{facts.FINISHED}'",
+    facts.UPDATE_FAILED: "''",
+}
+_START_KINDS = frozenset({facts.STARTED, facts.RESTARTED})
+_MAX_REPLICAS = 3  # to diagnose; replicas have the same configuration
+_ANSI_ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+
+
+class Timelines(Collaborator):
+    store: RecorderStore
+    problems: Mapping[str, Problem]
+    logs: ContainerLogs
+    trash: Trash
+    histories: ProjectHistories
+
+    def read_facts(self, condition: str, *values: object) -> list[RecordedFact]:
+        """Return the newest facts that match an SQL condition, oldest first. Blocks."""
+        statement = f"""SELECT id * (typeof(log) = 'blob'), body FROM records WHERE number = 0
+            AND {condition} ORDER BY id DESC LIMIT {_MAX_FACTS}"""  # noqa: S608 - ours
+        subject_facts = []
+        for number, body in reversed(self.store.query(statement, *values)):
+            if fact := decode_row(body, RecordedFact):
+                subject_facts.append(replace(fact, Log=number))
+        return subject_facts
+
+    def read_log(self, subject: str, name: str = "", number: int = 0) -> list[RunLine]:
+        """Return the log lines retained in record `number`, or else those of the last run.
+
+        Runs of the container with this name or id come first. Raises NotFound. Blocks.
+        """
+        if not number:
+            runs = self.read_facts("subject = ? AND typeof(log) = 'blob'", subject)
+            runs.sort(key=lambda run: name in {run.Container, run.ContainerId})
+            number = runs[-1].Log if runs else 0
+        with self.store.transaction() as connection:
+            statement = "SELECT log FROM records WHERE id = ? AND log NOT NULL"
+            for (compressed,) in connection.execute(statement, (number,)):
+                return msgspec.json.decode(zlib.decompress(compressed), type=list[RunLine])
+        raise NotFound(f"no log of an earlier run of {subject} was kept")
+
+    async def build(self, subject: str, since_s: float = 0, until_s: float = 0) -> SubjectTimeline:
+        """Return the timeline of a subject, or of a project (`shop/`); `until_s` 0 is now."""
+        if subject.endswith("/"):
+            return await self._build_for_project(subject, since_s, until_s)
+        problem = self.problems.get(subject)
+        if problem and problem.is_superseded:
+            problem = None
+        return await self._build_for_subject(subject, problem, since_s, until_s)
+
+    async def _build_for_subject(
+        self, subject: str, problem: Problem | None, since_s: float = 0, until_s: float = 0
+    ) -> SubjectTimeline:
+        """Return a subject's timeline with its state, diagnosis, traffic, log lines and advice."""
+        end_s = until_s or 1e18
+        is_open = problem and since_s <= problem.fault.Time <= end_s
+        headline = problem.summarize() if problem and is_open else None
+        timeline = await self.logs.workers.run(
+            self._read_timeline, subject, headline, since_s, end_s
+        )
+        members = [
+            container
+            for container in self.logs.registry.list_all()
+            if find_subject(container) == subject
+        ]
+        states = [
+            format_status(member.state, now_ns()) for member in members if not member.succession
+        ]
+        if is_service(subject):
+            timeline = replace(
+                timeline, Now=", ".join(states[:4]) or "no container on this machine"
+            )
+        if not until_s:
+            timeline = replace(timeline, Related=self._list_related(subject))
+        diagnosis = await _choose_diagnosis(timeline, [] if until_s else members, self.logs.live)
+        timeline = replace(timeline, Diagnosis=diagnosis)
+        outages: list[RecordedFact] = []
+        if domains := traffic.list_subject_domains(subject, members):
+            args = self.store, domains, timeline.Facts, min(end_s, time.time())
+            with suppress(Unavailable):
+                sums = await self.logs.workers.run(traffic.sum_requests, *args)
+                timeline = replace(timeline, Requests=sums)
+                if is_service(subject):
+                    outages = await self.logs.workers.run(
+                        self._read_outages, domains, since_s, end_s
+                    )
+        if (headline := timeline.Headline) is None:
+            return _add_facts(timeline, outages)
+        texts = timeline.Lines
+        current = self.logs.registry.find(headline.ContainerId or "/")
+        if current and headline.Since and current.state.started_ns < headline.Time * NANOS:
+            texts = texts or [
+                record.log for record in await self.logs.read_last(current, _MAX_SHOWN_LINES)
+            ]
+        lines = [sanitize_line(_ANSI_ESCAPES.sub("", text)) for text in texts[-_MAX_SHOWN_LINES:]]
+        advice = list(self._advise(timeline, headline, members))
+        return _add_facts(replace(timeline, Lines=lines, Advice=advice), outages)
+
+    def _read_outages(
+        self, domains: Sequence[str], since_s: float, end_s: float
+    ) -> list[RecordedFact]:
+        """Return the facts of a service's sites, each prefixed with its site. Blocks."""
+        condition = "(subject = ? OR subject GLOB ?) AND time BETWEEN ? AND ?"
+        outages = []
+        for name in domains:
+            outages += self.read_facts(condition, f"site {name}", f"site {name}/*", since_s, end_s)
+        return [replace(fact, What=f"{fact.Subject} {fact.What}") for fact in outages]
+
+    def _list_related(self, subject: str) -> list[RecordedFact]:
+        """Return the open findings that concern a service."""
+        problems = self.problems.values()
+        return [problem.summarize() for problem in problems if subject in problem.concerns]
+
+    async def _build_for_project(
+        self, project: str, since_s: float, until_s: float
+    ) -> SubjectTimeline:
+        """Return the timeline of the project's worst service, with the facts of all services."""
+        subjects = await self.logs.workers.run(names.list_services, self.store, project)
+        timelines = [await self.build(subject, since_s, until_s) for subject in subjects]
+        history = chain.from_iterable(timeline.Facts for timeline in timelines)
+        related = {fact.Subject: fact for timeline in timelines for fact in timeline.Related}
+        states = [
+            f"{timeline.Subject.removeprefix(project)}: {timeline.Now}" for timeline in timelines
+        ]
+        return replace(
+            max(timelines, key=_rank, default=SubjectTimeline(Subject=project)),
+            Subject=project.removesuffix("/"),
+            Now="; ".join(states),
+            Facts=sorted(history, key=lambda fact: fact.Time),
+            Related=list(related.values()),
+            Requests=list(chain.from_iterable(timeline.Requests for timeline in timelines)),
+        )
+
+    def _read_timeline(
+        self, subject: str, headline: RecordedFact | None, since_s: float, end_s: float
+    ) -> SubjectTimeline:
+        """Read the facts, and the headline's cause and saved log lines. Blocks."""
+        is_open = headline is not None
+        try:
+            history = self._read_facts_across_renames(subject, since_s, end_s)
+            headline = headline or choose_headline(
+                history, since_s or min(end_s, time.time()) - DAY_S
+            )
+            context = self._read_context(headline) if headline else ""
+            lines = self._read_lines(headline) if headline else []
+        except Unavailable:
+            if headline is None:  # an open problem is reported even without the database
+                raise
+            history = []
+            context = ""
+            lines = []
+        return SubjectTimeline(
+            Subject=subject,
+            Headline=headline and add_text(headline),
+            IsOpen=is_open,
+            Over=None if is_open or not headline else _find_resolution(history, headline),
+            Context=context,
+            Facts=_drop_repetitions(history),
+            Lines=lines,
+        )
+
+    def _read_facts_across_renames(
+        self, subject: str, since_s: float, end_s: float
+    ) -> list[RecordedFact]:
+        """Return a subject's facts, with those that it had under its names before a `rename`."""
+        condition = "subject = ? AND time BETWEEN ? AND ?"
+        spans: list[object] = [subject, since_s, end_s]
+        history = self.read_facts(condition, *spans)
+        segment = history
+        for _ in range(_MAX_RENAMES):
+            renames = [fact for fact in segment if fact.Former]
+            if not renames:
+                break
+            last = renames[-1]
+            segment = self.read_facts(condition, last.Former, since_s, last.Time)
+            spans += [last.Former, since_s, last.Time]
+        if segment is not history:  # in the order of recording: the clock may have gone backward
+            any_span = " OR ".join([condition] * (len(spans) // 3))
+            history = self.read_facts(f"({any_span})", *spans)
+        return [replace(fact, Subject=subject) for fact in history]
+
+    def _read_context(self, headline: RecordedFact) -> str:
+        """Describe the last change in the day before a failure, or the stop before a removal."""
+        kinds = _CONTEXT_KINDS_SQL.get(headline.Kind, _CHANGE_KINDS_SQL if headline.Since else "''")
+        span = (headline.Since or headline.Time) - DAY_S, headline.Time
+        condition = f"subject = ? AND kind IN ({kinds}) AND time BETWEEN ? AND ?"
+        for fact in self.read_facts(condition, headline.Subject, *span)[-1:]:
+            detail = facts.drop_quote(fact).Detail
+            return (
+                f"{format_rough_duration(headline.Time - fact.Time)} earlier it {fact.What}{detail}"
+            )
+        return ""
+
+    def _read_lines(self, headline: RecordedFact) -> list[str]:
+        """Return the retained log lines of the run that the headline belongs to."""
+        runs = self.read_facts("container = ? AND log NOT NULL", headline.ContainerId)
+        if headline.Kind in {facts.UNHEALTHY, facts.MEMORY}:  # that run continued
+            runs = [run for run in runs if run.Time > headline.Time][:1]
+        elif headline.Since or headline.Kind in ENDING_KINDS:
+            runs = [run for run in runs if run.Time <= headline.Time][-1:]
+        else:
+            return []
+        return [line.Text for run in runs for line in self.read_log("", number=run.Log)]
+
+    def _advise(
+        self, timeline: SubjectTimeline, headline: RecordedFact, members: Sequence[Container]
+    ) -> Iterator[Advice]:
+        """Yield suggested commands to investigate, roll back or restart."""
+        subject = timeline.Subject
+        history = timeline.Facts or [headline]
+        runs = [run.Time for run in history if run.Log]
+        if timeline.Lines[_MAX_SHOWN_LINES:] and runs and runs[-1] <= headline.Time:
+            yield Advice("More of its log", make_command("logs --previous", subject))
+        if headline.Kind in {facts.OOM, facts.MEMORY}:
+            yield Advice("Its memory", make_command("stats --since 24h", subject))
+        if headline.Command not in {"", make_command("why", subject)}:
+            yield Advice("See", headline.Command)
+        project, _, service = subject.rpartition("/")
+        updates = [run for run in history if run.Kind in {facts.UPDATED, facts.UPDATE_FAILED}]
+        why_command = make_command("why", subject)
+        findings = [
+            related for related in self._list_related(subject) if related.Command != why_command
+        ]
+        for finding in findings:
+            yield Advice(sanitize_line(f"{finding.Subject} {finding.What}"), finding.Command)
+        if members and updates and not findings and _is_likely_cause(updates[-1], headline):
+            changes = self.histories.list_changes(members[0].history_key)
+            if changes and 0 <= updates[-1].Time - changes[-1].Time < 3600:  # it is the same update
+                args = ("compose -p", project, "rollback") if project else ("updates rollback",)
+                change = "rollback" if changes[-1].Command == "rollback" else "update"
+                yield Advice(f"Undo the {change}", make_command(*args, service))
+        yield from self._advise_on_restart(timeline, headline, members)
+
+    def _advise_on_restart(
+        self, timeline: SubjectTimeline, headline: RecordedFact, members: Sequence[Container]
+    ) -> Iterator[Advice]:
+        """Yield the ways to run a stopped or removed container again."""
+        is_stopped = len(members) == 1 and not members[0].state.running
+        needs_fix = (
+            headline.Kind != facts.STOPPED
+            and timeline.Diagnosis
+            and not timeline.Diagnosis.IsLikely
+        )
+        if is_stopped and timeline.Now and not needs_fix:
+            yield Advice("Start it again", make_command("start", members[0].name))
+        if not members and headline.IsAutoRemoved and headline.Kind in {facts.EXITED, facts.OOM}:
+            yield Advice("Its log was removed with it. To keep the log, run it again without --rm")
+        last = (timeline.Facts or [headline])[-1].ContainerId
+        if not members and self.trash.find(last):
+            yield Advice("Restore it", make_command("trash restore", shorten_id(last)))
+
+    async def make_message(self, fact: RecordedFact, *, is_reminder: bool) -> QueuedMessage:
+        """Return the alert for an open problem, or for the fact that resolves one."""
+        if fact.Problem:
+            return make_message(fact)
+        timeline = await self._build_for_subject(fact.Subject, self.problems.get(fact.Subject))
+        container = self.logs.registry.find(fact.ContainerId or "/")
+        is_private = container and container.control_labels.get(TRASH) == "false"
+        lines = () if is_private else timeline.Lines
+        problems = self.problems.values()
+        related = [other.summarize() for other in problems if other.told_with == fact.Subject]
+        fact = replace(fact, Diagnosis=timeline.Diagnosis)
+        return make_message(fact, timeline.Context, lines, related, is_reminder=is_reminder)
+
+
+def _add_facts(timeline: SubjectTimeline, extra: Sequence[RecordedFact]) -> SubjectTimeline:
+    """Return the timeline with `extra` merged in by time; its facts keep their order."""
+    by_time = attrgetter("Time")
+    return replace(
+        timeline, Facts=list(merge(timeline.Facts, sorted(extra, key=by_time), key=by_time))
+    )
+
+
+def _rank(timeline: SubjectTimeline) -> tuple[bool, bool, float]:
+    """Return a sort key that ranks open problems over failures, then by recency."""
+    headline = timeline.Headline
+    return timeline.IsOpen, bool(headline and headline.Since), headline.Time if headline else 0
+
+
+def _find_resolution(
+    history: Sequence[RecordedFact], headline: RecordedFact
+) -> RecordedFact | None:
+    """Return the fact that resolved the headline's problem, or None."""
+    resolutions = (fact for fact in history if fact.Problem and fact.Problem.Time >= headline.Time)
+    return next(resolutions, None) if headline.Since else None
+
+
+def choose_headline(history: Sequence[RecordedFact], oldest_s: float) -> RecordedFact | None:
+    """Return the most important of a subject's facts; failures before `oldest_s` may be stale."""
+    failure = None
+    operation = None
+    is_recovered = False
+    for fact in history:
+        if fact.Kind in facts.FAILURE_KINDS:
+            failure = replace(fact, Since=fact.Time)
+            operation = None
+            is_recovered = False
+        elif fact.Problem and failure and failure.Time <= fact.Problem.Time:
+            failure = fact.Problem
+            is_recovered = fact.Ending == facts.RECOVERED
+        elif fact.Kind not in _MINOR_KINDS and not _completes_update(operation, fact):
+            operation = fact
+        if failure and (facts.is_superseded_by(failure, fact) or _is_retry(failure, fact)):
+            failure = None
+    if (
+        failure
+        and operation
+        and (failure.Time < oldest_s or (is_recovered and operation.Kind in ENDING_KINDS))
+    ):
+        return operation
+    return failure or operation or (history[-1] if history else None)
+
+
+def _is_retry(failure: RecordedFact, later: RecordedFact) -> bool:
+    """Return whether `failure` is a failed start, and a user has since started the container."""
+    is_start = later.Kind == facts.STARTED and later.ContainerId == failure.ContainerId
+    return failure.Kind == facts.START_FAILED and is_start
+
+
+def _is_likely_cause(update: RecordedFact, headline: RecordedFact) -> bool:
+    """Return whether a successful update is the headline, or preceded its failure within a day."""
+    first_s = headline.Since - DAY_S if headline.Since else headline.Time
+    return update.Kind == facts.UPDATED and first_s <= update.Time <= headline.Time
+
+
+def _completes_update(operation: RecordedFact | None, fact: RecordedFact) -> bool:
+    """Return whether a fact merely completes an update: the new start, or the old stop."""
+    if operation is None or fact.Time - operation.Time > 600:
+        return False
+    is_other = fact.ContainerId != operation.ContainerId
+    if operation.Kind == facts.STARTED:  # a rolling update that has kept the image
+        return is_other and fact.Container == operation.Container and fact.Kind in ENDING_KINDS
+    if operation.Kind != facts.UPDATED:
+        return False
+    return fact.Kind == facts.STARTED or (is_other and fact.Kind in {*ENDING_KINDS, facts.CREATED})
+
+
+def _drop_repetitions(history: Sequence[RecordedFact]) -> list[RecordedFact]:
+    """Drop facts that a more detailed fact repeats; mark those of replaced containers."""
+    retained: list[RecordedFact] = []
+    newest: dict[str, str] = {}  # the id of the last container of each name
+    for fact in history:
+        if fact.Kind in {facts.CREATED, facts.UPDATED}:
+            newest[fact.Container] = fact.ContainerId
+        elif fact.Kind in ENDING_KINDS and newest.get(fact.Container) not in {
+            None,
+            fact.ContainerId,
+        }:
+            fact = replace(fact, Detail=f"{fact.Detail} (the old container)")
+        last = retained[-1] if retained else fact
+        is_near = last.ContainerId == fact.ContainerId and fact.Time - last.Time < 30
+        if is_near and last.Kind in _REPEATED_KINDS.get(fact.Kind, ()):
+            retained[-1] = replace(fact, Log=fact.Log or last.Log)
+        elif not (fact.Problem and any(earlier.Time == fact.Time for earlier in retained[-20:])):
+            retained.append(fact)
+    return retained
+
+
+async def _choose_diagnosis(
+    timeline: SubjectTimeline, members: Sequence[Container], live: LiveContainers
+) -> Diagnosis | None:
+    """Return the diagnosis of the headline's failure, or else that of a current container."""
+    headline = timeline.Headline
+    if headline and headline.Diagnosis and not _is_outdated(headline, timeline, members):
+        return headline.Diagnosis
+    current = [member for member in members if _needs_diagnosis(member, timeline)]
+    for member in current[:_MAX_REPLICAS]:
+        symptom = find_symptom(member.state, SymptomKind.NONE)
+        if symptom and (diagnosis := await live.diagnose(member, symptom)):
+            if headline and headline.Since and headline.ContainerId != member.id:
+                return replace(diagnosis, Cause=f"in the current container, {diagnosis.Cause}")
+            return diagnosis
+    return None
+
+
+def _is_outdated(
+    failure: RecordedFact, timeline: SubjectTimeline, members: Sequence[Container]
+) -> bool:
+    """Return whether the service has recovered, or a user may have applied the fix since."""
+    if timeline.Over and timeline.Over.Ending == facts.RECOVERED:
+        return True
+    if any(
+        member.created_ns / NANOS > failure.Time for member in members if member.kind is not TASK
+    ):
+        return True
+    later = [fact for fact in timeline.Facts if fact.Time > failure.Time]
+    if any(fact.Kind == facts.FINISHED for fact in later):
+        return True
+    # A start is recorded after its commit, which may be later than an immediate exit.
+    is_running = any(member.state.pid for member in members if member.id == failure.ContainerId)
+    last_kind = next((fact.Kind for fact in reversed(later) if fact.Kind in _START_KINDS), "")
+    return is_running and last_kind == facts.STARTED
+
+
+def _needs_diagnosis(container: Container, timeline: SubjectTimeline) -> bool:
+    """Return whether a container is running, or its last exit is not recorded yet.
+
+    A recorded failure was diagnosed when it happened. The evidence may have changed since.
+    """
+    state = container.state
+    if container.succession:
+        return False
+    if state.pid:
+        return True
+    is_recorded = any(fact.Time == state.finished_ns / NANOS for fact in timeline.Facts)
+    return not (is_recorded or state.error or container.kind in {TASK, JOB_RUN})
