@@ -18,7 +18,9 @@ from support.programs import CONDA, program
 SYSTEM = ", ".join(f"{folder}:{folder}:ro" for folder in FOLDERS)
 SHOP = f"{SYSTEM}, {APP.with_name('shop.py')}:/shop.py:ro"
 HEALTH = "healthcheck: {test: '/bin/wget -qO- 127.0.0.1'}"
-CLOSING, KEEPING = "", "--threads 4 --keep-alive 120"  # gunicorn's default closes each connection
+# gunicorn's default closes each connection
+CLOSING = ""
+KEEPING = "--threads 4 --keep-alive 120"
 NGINX = """daemon off; user root; pid /tmp/pid; events {}
 http { access_log off; server { listen 80; location / { proxy_pass http://web; } }
   client_body_temp_path /tmp/1; proxy_temp_path /tmp/2; fastcgi_temp_path /tmp/3;

@@ -147,7 +147,8 @@ def prune_on_small_disk(kills, seed, jobs_mb=(110, 110, 110, 160, 15, 15, 15, 15
             prepare, paths, check = kinds[number % 2]
             engine.call("POST", "/trash/empty")
             prepare(number)
-            work, begun_s = threading.Thread(target=server.send, args=paths), time.monotonic()
+            work = threading.Thread(target=server.send, args=paths)
+            begun_s = time.monotonic()
             work.start()
             work.join(took_s[number % 2] * (chance.random() if number > 1 else 1))
             if not work.is_alive():

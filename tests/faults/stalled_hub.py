@@ -45,7 +45,8 @@ class _User:
         if path.startswith(("/v2/repositories", "/v2/users")):
             return self._session
         if time.monotonic() > self._token_s + TOKEN_S:
-            self._token, self._token_s = json.loads(self._sign_in().body)["token"], time.monotonic()
+            self._token = json.loads(self._sign_in().body)["token"]
+            self._token_s = time.monotonic()
         return f"Bearer {self._token}"
 
     def call(self, method, path, body=None, kind="application/json"):

@@ -7,7 +7,10 @@ import tarfile
 def member(name, content=b"", *, kind=tarfile.REGTYPE, link="", mode=0o644, **more):
     """`more` are further attributes of the TarInfo."""
     info = tarfile.TarInfo(name)
-    info.type, info.linkname, info.mode, info.size = kind, link, mode, len(content)
+    info.type = kind
+    info.linkname = link
+    info.mode = mode
+    info.size = len(content)
     for key, value in ({"mtime": 1_000_000_000, "uid": 1234, "gid": 1234} | more).items():
         setattr(info, key, value)
     return info, content

@@ -88,7 +88,8 @@ def proxy_to(address):
 class _WebProgram(Program):
     def __init__(self, parent, name):
         self.folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=parent))
-        self.port, self.log = find_free_port(), self.folder / "log"
+        self.port = find_free_port()
+        self.log = self.folder / "log"
 
     def write_certificate(self, authority, names):
         """Return the path of a file with a key and its certificate for loopback and `names`."""

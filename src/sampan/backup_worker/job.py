@@ -87,7 +87,8 @@ class BackupJob:
         except InvalidArgument as error:
             return JobOutcome(error=error.message, hint=error.hint, is_refusal=True)
         except (SampanError, OSError) as error:
-            failures, hint = [format_error(error)], getattr(error, "hint", "")
+            failures = [format_error(error)]
+            hint = getattr(error, "hint", "")
         failures += [f"{subject}: {reason}" for subject, reason in self._problems.items()]
         if self._outcome.unsaved:
             hint = "to exclude data intentionally, use `sampan backup --exclude PATH_OR_VOLUME`"

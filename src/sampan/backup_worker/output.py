@@ -34,7 +34,8 @@ class StepCounter:
 
     def begin(self, text: str) -> None:
         """Advance to the next step and send `[STEP/TOTAL] text` to the client."""
-        self._current_step, self._last_report_s = self._current_step + 1, time.monotonic()
+        self._current_step = self._current_step + 1
+        self._last_report_s = time.monotonic()
         send(text=f"[{self._current_step}/{max(self.total, self._current_step)}] {text}")
 
     def report_progress(self, done_bytes: int, total_bytes: int = 0) -> None:

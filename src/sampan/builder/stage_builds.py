@@ -175,7 +175,8 @@ class StageBuilds:
             begin=self._solve_early,
             need=self._start_unplanned_stage,
         )
-        self._shared, self._planned = shared, {stage.index for stage in stages}
+        self._shared = shared
+        self._planned = {stage.index for stage in stages}
         for position, arg in enumerate(self._file.global_args, 1):
             self._emit(shared.make_label(position, arg))
         builds = []

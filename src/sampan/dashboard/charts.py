@@ -170,10 +170,8 @@ def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart
             if usable_points := [point for point in points if key != "limit" or point.MemoryLimit]:
                 values = [getattr(point, name) for point in usable_points]
                 figure = {"peak": max(values), "limit": values[-1]}.get(key, fmean(values))
-                figures[key], curves[key] = (
-                    format_value(figure),
-                    draw(report, usable_points, name, top),
-                )
+                figures[key] = format_value(figure)
+                curves[key] = draw(report, usable_points, name, top)
         return LoadChart(title, figures, [format_value(top), format_value(top / 2), "0"], curves)
 
     memory = {"mean": "Memory", "peak": "MemoryPeak", "limit": "MemoryLimit"}

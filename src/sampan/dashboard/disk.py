@@ -30,7 +30,8 @@ class DiskMeter:
     def start_if_due(self) -> None:
         """Start a background measurement if one is due and none is running."""
         if time.monotonic() >= self._due_s:
-            self._due_s, self._task = math.inf, asyncio.create_task(self._measure())
+            self._due_s = math.inf
+            self._task = asyncio.create_task(self._measure())
 
     async def _measure(self) -> None:
         """Update `sizes` or `failure`, and set when the next measurement is due."""

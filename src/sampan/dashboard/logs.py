@@ -22,7 +22,8 @@ _MAX_LINES = 2000  # at the reader's request
 _SEARCHED_LINES = 5000
 _MAX_REPLICAS = 8
 _STREAMS = {"stdout": 1, "stderr": 1, "timestamps": 1}
-_MAX_LINE_CHARACTERS, _MAX_LINE_BYTES = 2000, 1 << 16  # of a line
+_MAX_LINE_CHARACTERS = 2000
+_MAX_LINE_BYTES = 1 << 16
 _TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
 # Terminal escape sequences, control characters and bidi overrides.
 _UNPRINTABLE = re.compile(

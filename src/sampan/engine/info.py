@@ -180,7 +180,9 @@ class SystemInfo(Collaborator, kw_only=True):
         )
 
     def info(self) -> Info:
-        properties, host, counts = self.properties, self.host, self.count_objects()
+        properties = self.properties
+        host = self.host
+        counts = self.count_objects()
         proxies = read_proxies(os.environ)
         info = Info(
             ID=properties.engine_id,

@@ -61,6 +61,7 @@ async def _disconnect_stalled(
             previous_bytes, since_s = previous.get(connection, (total_bytes, now))
             progress[connection] = (total_bytes, since_s if total_bytes == previous_bytes else now)
             if total_bytes == previous_bytes and now - since_s > STALL_TIMEOUT_S:
-                path, address = request.path if request is not None else "", peer.getpeername()
+                path = request.path if request is not None else ""
+                address = peer.getpeername()
                 log.warning(fields("stalled client disconnected", remote=address[0], path=path))
                 peer.shutdown(socket.SHUT_RDWR)  # unlike abort(), this also ends a sendfile

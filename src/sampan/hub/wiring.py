@@ -164,7 +164,8 @@ class Hub:
         extras = None
         if self._auth is not None:
             extras = await self._registry.workers.run(self._make_extras, self._auth)
-            self.extras, self._metrics.is_authorized = extras, extras.can_read_metrics
+            self.extras = extras
+            self._metrics.is_authorized = extras.can_read_metrics
         self._metrics.add_routes(router)
         if extras is not None:
             extras.add_routes(router)

@@ -42,7 +42,8 @@ try:
     import _json
 
     quote: Callable[[str], str]
-    quote, _quote_ascii = _json.encode_basestring, _json.encode_basestring_ascii
+    quote = _json.encode_basestring
+    _quote_ascii = _json.encode_basestring_ascii
     _scan: Any = _json.make_scanner(_Context)  # type: ignore[arg-type]  # duck-typed by the C code
 
     def _write(value: object, sort_keys: bool, only_ascii: bool) -> str:
@@ -54,10 +55,8 @@ try:
 except (ImportError, AttributeError, TypeError):
     import json
 
-    quote, _scan = (
-        json.JSONEncoder(ensure_ascii=False).encode,
-        json.JSONDecoder(strict=False).raw_decode,
-    )
+    quote = json.JSONEncoder(ensure_ascii=False).encode
+    _scan = json.JSONDecoder(strict=False).raw_decode
 
     def _write(value: object, sort_keys: bool, only_ascii: bool) -> str:
         return json.dumps(

@@ -11,7 +11,9 @@ daemon.
 import os
 import sys
 
-_NEWUSER, _NEWNET = 0x10000000, 0x40000000  # <linux/sched.h>
+# <linux/sched.h>
+_NEWUSER = 0x10000000
+_NEWNET = 0x40000000
 
 
 def serve(channel_fd: int, userns: int | None) -> None:

@@ -38,7 +38,9 @@ _OPERATORS = {
     "SCMP_CMP_GT": 6,
     "SCMP_CMP_MASKED_EQ": 7,
 }
-_OPTIMIZE, _BINARY_TREE = 8, 2  # SCMP_FLTATR_CTL_OPTIMIZE: a tree instead of a list of tests
+# SCMP_FLTATR_CTL_OPTIMIZE: a tree instead of a list of tests
+_OPTIMIZE = 8
+_BINARY_TREE = 2
 _UNKNOWN = -1  # __NR_SCMP_ERROR
 _PERMISSIVE_ACTIONS = {"SCMP_ACT_ALLOW", "SCMP_ACT_LOG", "SCMP_ACT_TRACE"}
 

@@ -49,7 +49,8 @@ class EarlySync:
         if self._unsynced_bytes >= self._interval_bytes:
             pending = self._pending
             if pending is None or (pending.done() and not pending.exception()):
-                self._unsynced_bytes, thread = 0, ThreadPoolExecutor(1, "sync")
+                self._unsynced_bytes = 0
+                thread = ThreadPoolExecutor(1, "sync")
                 self._pending = thread.submit(sync_file_system, self._directory)
                 thread.shutdown(wait=False)
 

@@ -40,7 +40,9 @@ OPTIONS = frozenset(
 MAX_EVENT_BYTES = 262144 - 26  # CloudWatch's event size limit, less its overhead
 DEFAULT_FLUSH_INTERVAL_S = 5
 DEFAULT_MAX_BUFFERED_EVENTS = 4096
-_MAX_BATCH_EVENTS, _MAX_BATCH_BYTES = 10_000, 1 << 20  # limits of one request
+# limits of one request
+_MAX_BATCH_EVENTS = 10_000
+_MAX_BATCH_BYTES = 1 << 20
 _EMF = "json/emf"
 _STRFTIME_PATTERNS = {  # directive -> regex
     "%a": "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)",

@@ -37,7 +37,9 @@ from sampan.network.model import (
 _INTERFACE_NAME = re.compile(r"(?!\.{1,2}$)[!-~]{1,15}")
 _FORBIDDEN_CHARACTERS = frozenset('/:"\\*+')
 _PREFIX = re.compile(r"[^\s/:%]{1,11}")  # leaves room for a number
-_MIN_MTU, _MAX_MTU = 68, 65535  # Ethernet limits; 0 selects the default
+# The limits of Ethernet. An MTU of 0 selects the default.
+_MIN_MTU = 68
+_MAX_MTU = 65535
 
 
 def check_options(spec: NetworkSpec) -> None:

@@ -23,7 +23,9 @@ MEMORY_SUBJECT = "the memory"
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _MEMINFO = Path("/proc/meminfo")
 _ZFS_ARC_STATS = Path("/proc/spl/kstat/zfs/arcstats")
-_BOOT_KEY, _ENGINE_KEY = "boot", "engine"  # keys of marks
+# keys of marks
+_BOOT_KEY = "boot"
+_ENGINE_KEY = "engine"
 _ENGINE_RUNNING = "runs"
 _ENGINE_STOPPED = "ended"
 _MIN_AVAILABLE_BYTES = 1 << 30  # or 5% of total memory, if that is less

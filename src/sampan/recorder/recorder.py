@@ -50,7 +50,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-BATCH_DELAY_S, _MIN_WRITE_INTERVAL_S = 2.0, 0.1  # batching delay; minimum interval between writes
+BATCH_DELAY_S = 2.0
+_MIN_WRITE_INTERVAL_S = 0.1
 _SITES_WATCH = "sites"  # the watch's name
 _MAX_PENDING_NOTES = 500
 _POLLS_PER_SAMPLE = 4
@@ -260,7 +261,8 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         The first call loads the stored state. Backup errors are queued for the backup webhook.
         """
         if not self._is_restored:
-            self._is_restored, failed = True, self.registry.restarting_at_load
+            self._is_restored = True
+            failed = self.registry.restarting_at_load
             containers = [
                 failed.pop(container.id, container) for container in self.registry.list_all()
             ]

@@ -74,7 +74,9 @@ class Runtimes:
         default_runtime = runtimes.get(default or preferred.name) or aliases.get(default)
         if default_runtime is None:
             raise UnknownRuntime(default)
-        self._runtimes, self._aliases, self.default = runtimes, aliases, default_runtime.name
+        self._runtimes = runtimes
+        self._aliases = aliases
+        self.default = default_runtime.name
         self.fallback_notice = ""
         if self._crun_failure_reason:
             self.fall_back_from_crun(self._crun_failure_reason)

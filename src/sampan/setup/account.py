@@ -38,9 +38,12 @@ def _check_subordinate_ids() -> Finding:
         count = sum(uid.count for uid in resolve_rootless_ids().uids) - 1
         observed = f"{count} users"
         if count < DEFAULT_RANGE_SIZE - 1:
-            status, remedy = FindingStatus.OPTIONAL, f"images use up to {DEFAULT_RANGE_SIZE}"
+            status = FindingStatus.OPTIONAL
+            remedy = f"images use up to {DEFAULT_RANGE_SIZE}"
     except Unsupported as error:
-        status, observed, remedy = FindingStatus.MISSING, error.message, error.hint
+        status = FindingStatus.MISSING
+        observed = error.message
+        remedy = error.hint
     purpose = "user IDs for containers"
     return Finding(
         name="subordinate ids", status=status, found=observed, why=purpose, remedy=remedy

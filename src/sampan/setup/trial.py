@@ -42,10 +42,15 @@ from sampan.network.ports.ruleset import IPV4, IPV6, render_table
 from sampan.runtime import rootless
 from sampan.runtime.spec.supported_limits import find_unsupported
 
-_CLONE_NEWCGROUP, _CLONE_NEWUTS = 0x02000000, 0x04000000  # <linux/sched.h>
+# <linux/sched.h>
+_CLONE_NEWCGROUP = 0x02000000
+_CLONE_NEWUTS = 0x04000000
 _CLONE_NEWIPC = 0x08000000
 _CLONE_NEWPID = 0x20000000
-_NO_NEW_PRIVS, _SECCOMP, _FILTER = 38, 22, 2  # <linux/prctl.h>, <linux/seccomp.h>
+# <linux/prctl.h>, <linux/seccomp.h>
+_NO_NEW_PRIVS = 38
+_SECCOMP = 22
+_FILTER = 2
 _ALLOW_ALL = struct.pack("=HBBI", 0x06, 0, 0, 0x7FFF0000)  # BPF: return SECCOMP_RET_ALLOW
 _TABLE = "sampan_trial"
 _CONTAINER_TIMEOUT_S = 20.0

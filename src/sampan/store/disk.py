@@ -59,7 +59,8 @@ def walk_tree(
         with error_policy, os.scandir(f"{root}{directory}") as entries:
             for entry in entries:
                 with error_policy:
-                    path, file_stat = f"{directory}/{entry.name}", entry.stat(follow_symlinks=False)
+                    path = f"{directory}/{entry.name}"
+                    file_stat = entry.stat(follow_symlinks=False)
                     yield path, file_stat
                     if stat.S_ISDIR(file_stat.st_mode):
                         pending.append(path)

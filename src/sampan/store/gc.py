@@ -69,7 +69,8 @@ class GarbageCollector(StoreUser, kw_only=True):
                     if not resource.startswith(LAYER_PREFIX)
                 ]
             else:
-                candidates, digests = list(self.snapshots.walk()), list(self.content.list())
+                candidates = list(self.snapshots.walk())
+                digests = list(self.content.list())
             snapshots_by_key: dict[str, Snapshot] = {
                 snapshot.key: snapshot for snapshot in candidates
             }

@@ -29,7 +29,9 @@ from sampan.wire.swarm import ConfigSpec, NodeSpec, SecretSpec, SwarmSpec
 ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 ID_LENGTH = 25
 DEFAULT_POOLS = ("10.0.0.0/8",)
-DEFAULT_PREFIX_LENGTH, DOCKER_PREFIX_LENGTH = 20, 24  # prefix lengths of new networks
+# prefix lengths of new networks
+DEFAULT_PREFIX_LENGTH = 20
+DOCKER_PREFIX_LENGTH = 24
 
 
 def encode_base36(number: int, width: int) -> str:

@@ -126,7 +126,8 @@ class ReverseMigration:
         """Record the start of the move back. Only complete copies may overwrite Docker's data."""
         data = self._journal.data
         assert data.docker is not None
-        data.old, data.stage = inventory, TakeOverStage.RETURNING
+        data.old = inventory
+        data.stage = TakeOverStage.RETURNING
         data.unmoved = [
             container["Id"]
             for container in data.docker.running

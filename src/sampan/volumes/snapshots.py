@@ -36,9 +36,13 @@ from sampan.volumes.directories import compute_tree_signature, remove_directory
 from sampan.volumes.model import LocalVolume
 
 BEFORE_ROLLBACK = "before-rollback"
-BEFORE_UPDATE_PREFIX, REPLACED_PREFIX = "before-update-", "replaced-"  # of automatic snapshots
+# The name prefixes of automatic snapshots.
+BEFORE_UPDATE_PREFIX = "before-update-"
+REPLACED_PREFIX = "replaced-"
 RESUMED_SUFFIX = ".resumed"  # of a snapshot taken in the middle of a deploy
-RETAINED_COUNT, RETENTION_NS = 3, 7 * 86400 * NANOS  # for each of these three kinds
+# The retention for each of these three kinds.
+RETAINED_COUNT = 3
+RETENTION_NS = 7 * 86400 * NANOS
 DATA_DIRECTORY = "_data"
 
 _AUTOMATIC_NAME = re.compile(rf"({BEFORE_UPDATE_PREFIX}|{REPLACED_PREFIX})\d{{8}}-\d{{6}}\..+")

@@ -19,7 +19,10 @@ from faults.year.server import read_records
 from faults.year.services import CONTAINERS, DB, NOTES, SERVICES, STORES, WEB, Version
 from faults.year.turn import rule
 
-BACKUP, RESTORE_TEST, JOB = "the backup", "the restore test", "job tidy"  # subjects of alerts
+# subjects of alerts
+BACKUP = "the backup"
+RESTORE_TEST = "the restore test"
+JOB = "job tidy"
 _ONE_AT_A_TIME = "backup test lose restore"
 _TIDY = "test ! -e /flags/job && cat /flags/number >>/ledger/records"
 
@@ -134,7 +137,9 @@ def lose_machine(year):
         # Only the backup can tell which release of its line a service had.
         memory.state = State(ABSENT, Version(memory.state.version.line))
         memory.doubted |= memory.told
-        memory.told, memory.banned, memory.trashed = set(), set(), []
+        memory.told = set()
+        memory.banned = set()
+        memory.trashed = []
     year.ledger = set(saved.ledger)
     year.snapshots = {}
     year.is_undo_due = False

@@ -120,8 +120,12 @@ class Memory:
         self.formers = set()  # where a rollback may lead
         self.earlier_data = set()  # and `--with-data`
         self.can_roll_back = self.has_snapshot = False  # surely
-        self.banned, self.excused = set(), set()  # releases that must not, or need not, come
-        self.told, self.doubted = set(), set()  # broken releases that had their alert, or may have
+        # releases that must not, or need not, come
+        self.banned = set()
+        self.excused = set()
+        # broken releases that had their alert, or may have
+        self.told = set()
+        self.doubted = set()
         self.trashed = []  # contents, the newest last
         self.spoilt = set()  # the marks of broken versions that nobody promised to undo
         self.last_marks = set()  # those of the last step

@@ -364,4 +364,5 @@ class StepRun:
             is_up = self.step == Step(("up", "shop")) and was_absent and not year.has_trap(WEB)
             year.is_undo_due = (bool(is_down) and not now[DB].data) or (is_up and year.is_undo_due)
         for service, memory in year.memory.items():
-            memory.state, memory.container = now[service], self.sights[service].container
+            memory.state = now[service]
+            memory.container = self.sights[service].container

@@ -230,7 +230,8 @@ def test_a_lasting_fault_costs_neither_the_others_nor_the_last_good_backup(engin
 
     engine.run_script("echo good > /d/file", "-vdeep:/d")
     engine.sampan("backup", "--keep", "last=1")
-    [good], before = list_backups(engine), measure()
+    [good] = list_backups(engine)
+    before = measure()
     nested = engine.home / "data/volumes/deep/_data"
     subprocess.run(["bash", "-ec", NEST], cwd=nested, check=True)
     for number in range(3):

@@ -41,7 +41,9 @@ from sampan.wire.containers import CreateRequest, HostSettings, RestartSettings
 
 class World:
     def __init__(self, home, first=None):
-        self.home, self.first = home, first or home  # the first home names bridge and cgroup
+        # the first home names bridge and cgroup
+        self.home = home
+        self.first = first or home
         self.successor: World | None = None
         self.dead = False
 
@@ -57,17 +59,29 @@ class World:
         self.stack.callback(storage.database.close)
         core = await make_core(config, instance, storage, self.workers, uses_systemd_cgroups=False)
         self.parts = parts = await start_mechanisms(core, self.stack)
-        self.database, self.snapshots = storage.database, storage.snapshots
+        self.database = storage.database
+        self.snapshots = storage.snapshots
         self.images = storage.images
-        self.registry, self.live, self.background = core.containers, core.live, core.background
-        self.shared, self.events, self.paths = core.shared, core.events, core.paths
-        self.volumes, self.volume_store = parts.volumes, parts.volume_store
+        self.registry = core.containers
+        self.live = core.live
+        self.background = core.background
+        self.shared = core.shared
+        self.events = core.events
+        self.paths = core.paths
+        self.volumes = parts.volumes
+        self.volume_store = parts.volume_store
         wiring = ContainerWiring(core, parts, pull=None)
-        self.creator, self.starter = wiring.lifecycle.creator, wiring.lifecycle.starter
-        self.stopper, self.remover = wiring.stopper, wiring.lifecycle.remover
-        self.hub, self.rootfs, self.lister = wiring._attach_hub, wiring.rootfs, wiring.lister
-        self.updater, self.restorer = wiring._updater, wiring.restorer
-        self.pauser, self.waiter = Pauser(**self.shared), Waiter(**self.shared)
+        self.creator = wiring.lifecycle.creator
+        self.starter = wiring.lifecycle.starter
+        self.stopper = wiring.stopper
+        self.remover = wiring.lifecycle.remover
+        self.hub = wiring._attach_hub
+        self.rootfs = wiring.rootfs
+        self.lister = wiring.lister
+        self.updater = wiring._updater
+        self.restorer = wiring.restorer
+        self.pauser = Pauser(**self.shared)
+        self.waiter = Waiter(**self.shared)
         self.execs = wiring._execs
         self.renamer = Renamer(**self.shared, networking=wiring._networking)
         self.views = RootViews(**self.shared, rootfs=self.rootfs)

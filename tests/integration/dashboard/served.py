@@ -29,9 +29,11 @@ class Served(Program):
         self.launch(*self.program, "dashboard", "--listen", "127.0.0.1:0", env=self._environment)
         self.address = self.answers()[0]
         self._url = urlsplit(self.address)
-        self.port, self.entry = self._url.port, f"/?{self._url.query}"
+        self.port = self._url.port
+        self.entry = f"/?{self._url.query}"
         headers = self.ask(self.entry)[1]
-        self.place, self.cookie = headers["Location"], headers["Set-Cookie"].partition(";")[0]
+        self.place = headers["Location"]
+        self.cookie = headers["Set-Cookie"].partition(";")[0]
         self.home = f"http://{self._url.netloc}{self.place}"
 
     def answers(self):

@@ -29,7 +29,8 @@ class Browser(Program):
 
     def start(self) -> None:
         self._home = Path(tempfile.mkdtemp(prefix="sampan-chromium-"))
-        self.log, self._port_file = self._home / "log", self._home / "DevToolsActivePort"
+        self.log = self._home / "log"
+        self._port_file = self._home / "DevToolsActivePort"
         words = (program("chromium", "google-chrome"), *FLAGS, f"--user-data-dir={self._home}")
         environment = {**os.environ, "TMPDIR": str(self._home)}  # it leaves a folder there
         self.launch(*words, "about:blank", env=environment)

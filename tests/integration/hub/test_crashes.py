@@ -39,7 +39,8 @@ class Pusher(threading.Thread):
             assert self._hub.patch(location, content[start:end], Content_Range=span).status == 202
             self.upload = (location, content, end)
         assert self._hub.finish(location, content).status == 201
-        self.upload, part = None, descriptor(content, "application/x")
+        self.upload = None
+        part = descriptor(content, "application/x")
         self.digests[f"blobs/{part['digest']}"] = part["digest"]
         image = {"schemaVersion": 2, "mediaType": MANIFEST, "config": part, "layers": [part]}
         self.digests[f"manifests/{tag}"] = self._hub.push_manifest(image, tag, self.name)

@@ -44,7 +44,8 @@ def find_manifest(hub, name):
 
 
 def test_a_killed_renaming_is_done_or_not(hub):
-    (digest, _), bob = hub.push("bob/n0", "1", who="bob"), Tool(hub, "bob")
+    (digest, _) = hub.push("bob/n0", "1", who="bob")
+    bob = Tool(hub, "bob")
 
     def check(name, *, others=()):
         assert names(hub) == [name]

@@ -33,7 +33,8 @@ class Injected(OSError):
 
 class Faults:
     def __init__(self):
-        self.left, self.late = 0, False  # calls until the one that fails; whether it's done first
+        self.left = 0  # calls until the one that fails
+        self.late = False  # whether it's done first
 
     def wrap(self, real):
         def call(*args, **kwargs):

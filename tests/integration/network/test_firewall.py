@@ -114,7 +114,9 @@ def test_many_bridges_are_one_transaction(nft, monkeypatch):
 
 def test_a_bridge_that_is_refused_does_not_take_the_others_with_it(nft):
     firewall = make(nft)
-    good, bad = BridgeRules("br1", "172.31.0.0/16"), BridgeRules("br2", "172.30.5.0/24")  # overlaps
+    # The second subnet overlaps that of an existing bridge.
+    good = BridgeRules("br1", "172.31.0.0/16")
+    bad = BridgeRules("br2", "172.30.5.0/24")
     firewall.add_bridges([good, bad])
     assert own_bridges() == ["br"]
     firewall.add_bridge(good)

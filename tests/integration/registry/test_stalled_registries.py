@@ -12,7 +12,9 @@ from integration.scripted_registry import ScriptedRegistry, layer_tar
 
 pytestmark = pytest.mark.anyio
 
-PULLS, LAYERS = 24, 3  # more connections than one host may have
+# more connections than one host may have
+PULLS = 24
+LAYERS = 3
 
 
 async def test_a_pull_passes_those_that_stall_on_the_same_image(make_engine):

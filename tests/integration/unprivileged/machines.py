@@ -161,7 +161,8 @@ class Account(Machine):
         super().__init__()
         self._delegated = delegated
         self.runtime = self.home / "run"
-        self.socket, self.pidfile = self.runtime / "sampan.sock", self.runtime / "sampan.pid"
+        self.socket = self.runtime / "sampan.sock"
+        self.pidfile = self.runtime / "sampan.pid"
         self.host = f"unix://{self.socket}"
         self.log = self.home / ".local/share/sampan/daemon.log"
         self.environment["XDG_RUNTIME_DIR"] = str(self.runtime)
@@ -197,7 +198,8 @@ class Lxc(Machine):
     def __init__(self, *, nesting=True):
         super().__init__()
         self._nesting = nesting
-        self.pidfile, self.log = self.home / "pid", self.home / "data/daemon.log"
+        self.pidfile = self.home / "pid"
+        self.log = self.home / "data/daemon.log"
         self.flags = ("--data-root", self.home / "data", "--pidfile", self.pidfile, "-H", self.host)
         self.environment["DOCKER_HOST"] = self.host
 

@@ -30,7 +30,8 @@ class Request(BaseHTTPRequestHandler):
         if not self.parse_request():
             return
         path, _, query = self.path.partition("?")
-        self.path, self.query = unquote(path), dict(parse_qsl(query, keep_blank_values=True))
+        self.path = unquote(path)
+        self.query = dict(parse_qsl(query, keep_blank_values=True))
         self.body = b"".join(self._read_body())
         queue = self.server.answers.get((self.command, self.path))
         if queue or not path.startswith("/sampan/"):

@@ -235,7 +235,9 @@ class HubThread(Service, RegistryClient, Transactions):
     def __init__(self, root: Path, replaced: dict, **settings):
         prepare_root(root)
         self._socket = socket.create_server(("127.0.0.1", 0))
-        self.root, self.port, self._replaced = root, self._socket.getsockname()[1], replaced
+        self.root = root
+        self.port = self._socket.getsockname()[1]
+        self._replaced = replaced
         self.config = HubConfig(root=root, listen=self.address, gc_interval_s=0, **settings)
 
     def start(self):
@@ -256,11 +258,14 @@ class HubThread(Service, RegistryClient, Transactions):
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(60)
 
     async def _serve(self) -> None:
-        self.loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
+        self.loop = asyncio.get_running_loop()
+        self._stop = asyncio.Event()
         async with Hub(self.config) as hub:
             await hub.load_extras()
-            self.parts, self.services = hub._registry, hub.extras and hub.extras.services
-            self.database, self.storage = self.parts.database, self.parts.storage
+            self.parts = hub._registry
+            self.services = hub.extras and hub.extras.services
+            self.database = self.parts.database
+            self.storage = self.parts.storage
             runner = web.AppRunner(hub.application, access_log=None, auto_decompress=False)
             await runner.setup()
             await web.SockSite(runner, self._socket).start()

@@ -99,7 +99,8 @@ class WebServer(Service):
 
     def start(self):
         server = self._server = ThreadingHTTPServer(("127.0.0.1", self.port), _Request)
-        server.answer, self.port = self.answer, server.server_port
+        server.answer = self.answer
+        self.port = server.server_port
         if self.tls:
             server.socket = self.tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()

@@ -41,7 +41,8 @@ def write(path, count, *, start=0, **options):
 def write_timed(path, count, step_ns):
     with path.open("w") as out:
         for number in range(count):
-            stream, time = ("stdout", "stderr")[number % 2], format_ns(BASE_NS + number * step_ns)
+            stream = ("stdout", "stderr")[number % 2]
+            time = format_ns(BASE_NS + number * step_ns)
             out.write(f'{{"log":"{number:>250}\\n","stream":"{stream}","time":"{time}"}}\n')
 
 

@@ -131,7 +131,9 @@ def test_what_ran_dockerd_is_noted_before_it_ends(monkeypatch, journal):
 def test_a_way_back_that_goes_on_later_knows_what_is_new(monkeypatch, journal):
     """Only the first run saw the restart policy, and who ran."""
     data = journal.data
-    data.stage, data.old, data.docker = TakeOverStage.RETURNING, inventory(container()), inventory()
+    data.stage = TakeOverStage.RETURNING
+    data.old = inventory(container())
+    data.docker = inventory()
     here = inventory(container(running=False, policy="no"), container("new"))
     monkeypatch.setattr(migrate_back, "read_inventory", lambda client: here)
     monkeypatch.setattr(migrate_back, "is_other_engine", lambda docker, ours: False)

@@ -153,7 +153,8 @@ class BackupWriter:
             return
         dump = read_dump(session.client, container, label, session.work, session.settings.max_dump)
         saved = self._restic.save_stream(f"{name}.dump", self._steps.count(dump), ["sampan=dump"])
-        self._index.dumps[name], self._index.dump_sizes[name] = saved.snapshot, saved.size_bytes
+        self._index.dumps[name] = saved.snapshot
+        self._index.dump_sizes[name] = saved.size_bytes
         if not saved.size_bytes:
             session.problems[f"the dump of {name}"] = "it is empty"
 
@@ -168,10 +169,8 @@ class BackupWriter:
             for name in job_image_names
             if (image_info := self._session.find_image(name))
         }
-        self._index.job_images, images = (
-            image_ids,
-            {image: name for name, image in image_ids.items()},
-        )
+        self._index.job_images = image_ids
+        images = {image: name for name, image in image_ids.items()}
         self._index.task_images = list(self._task_images)
         images |= self._task_images
         for container in self._containers.values():

@@ -322,10 +322,8 @@ class ContextCopies:
         for directory in sorted(self._root.iterdir()) if self._root.exists() else ():
             index = self._read_index(directory)
             with suppress(OSError):
-                spool_stat, index_stat = (
-                    (directory / _SPOOL_FILE).stat(),
-                    (directory / _INDEX_FILE).stat(),
-                )
+                spool_stat = (directory / _SPOOL_FILE).stat()
+                index_stat = (directory / _INDEX_FILE).stat()
                 copies.append(
                     CacheDirectory(
                         key=directory.name,

@@ -181,7 +181,8 @@ class RunOp(Collaborator):
                 ROOT_OUTPUT: await self.tools.commit(state, await work.commit(), self.record)
             }
             for output, workspace in ready.kept.items():
-                layer, results[output] = await workspace.commit(), workspace.state
+                layer = await workspace.commit()
+                results[output] = workspace.state
                 if layer is not None or workspace.state.image is None:
                     results[output] = await self.tools.commit(workspace.state, layer, self.record)
         emit(progress.RunEnded(container_id))

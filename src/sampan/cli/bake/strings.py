@@ -96,7 +96,8 @@ def _format_directive(flags: str, width: str, precision: str, verb: str, value: 
         value = encode(value, sort_keys=True, escape_html=True)
     if verb in "vsqt":
         text = to_text(to_boolean(value) if verb == "t" else value)
-        verb, value = "s", encode(text) if verb == "q" else text
+        value = encode(text) if verb == "q" else text
+        verb = "s"
     elif verb in "bdoxX":
         verb, value = (
             ("s", f"{int(to_number(value)):b}") if verb == "b" else (verb, to_number(value))

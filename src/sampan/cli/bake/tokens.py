@@ -36,9 +36,11 @@ class HclTokenizer:
                 return previous
             self._offset = match.end()
             if match["space"] is None:
-                self._kind, self._lexeme = str(match.lastgroup), match[0]
+                self._kind = str(match.lastgroup)
+                self._lexeme = match[0]
                 if match["mark"]:
-                    self._kind, self._heredoc_marker = "heredoc", match["mark"]
+                    self._kind = "heredoc"
+                    self._heredoc_marker = match["mark"]
                 return previous
 
     def _make_error(self, message: str) -> BadHcl:

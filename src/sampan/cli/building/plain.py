@@ -91,7 +91,8 @@ class PlainDisplay:
             if last is not None:
                 self._out.write("\n" if last.is_completed else f"#{last.number} ...\n\n")
             self._out.write(f"#{step.number} {step.name}\n")
-            self._current, self._current_since_s = digest, time.monotonic()
+            self._current = digest
+            self._current_since_s = time.monotonic()
         self._flush(digest)
 
     def _flush(self, digest: str) -> None:

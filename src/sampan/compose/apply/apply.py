@@ -121,7 +121,8 @@ class PlanExecutor:
             if read_snapshot_setting(self.project, key) == "true"
         ]
         is_rolling = any(action.kind is ActionKind.REPLACE for action in actions)
-        name, command = self.project.name, self.options.command
+        name = self.project.name
+        command = self.options.command
         with record_change(
             self._api, name, command, [*service_by_id], snapshot_ids, is_rolling=is_rolling
         ):
@@ -378,7 +379,8 @@ class PlanExecutor:
 
         A failure skips later updates, but is raised only by `run`: recreated containers must start.
         """
-        old, service = action.container, self.project.services[action.key]
+        old = action.container
+        service = self.project.services[action.key]
         assert old is not None
         if self._failed_updates:
             return

@@ -77,7 +77,8 @@ def pack_file(target: str, content: bytes, reference: FileReference) -> bytes:
     info.size = len(content)
     info.mtime = int(time.time())  # web servers use it for cache validation
     info.mode = DEFAULT_MODE if reference.mode is None else int(reference.mode)
-    info.uid, info.gid = _parse_id(reference.uid), _parse_id(reference.gid)
+    info.uid = _parse_id(reference.uid)
+    info.gid = _parse_id(reference.gid)
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as out:
         out.addfile(info, io.BytesIO(content))

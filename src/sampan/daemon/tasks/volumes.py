@@ -52,7 +52,8 @@ OFFER_PATH = "/volumes/offer"
 CLEANUP_INTERVAL_S = 10.0
 READ_TIMEOUT_S = 120.0  # the peer may have to write a large file to disk before reading it
 # First response byte: changes since the caller's base, or a full copy.
-INCREMENTAL, FULL = b"+", b"0"
+INCREMENTAL = b"+"
+FULL = b"0"
 
 
 class VolumeContentRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -57,7 +57,8 @@ class BackupService:
 
         `listen` serves the Engine API on a socket. Failures are logged, not raised.
         """
-        self._listen, results = listen, self._results
+        self._listen = listen
+        results = self._results
         if not await results.workers.run(self._directory.exists):
             results.state.is_recalled = True  # there is nothing to recall
             return

@@ -33,7 +33,8 @@ _MISSING_REF_ERROR = "couldn't find remote ref"
 _NO_SHALLOW_ERROR = "does not support shallow"
 _SSH_AGENT_ID = "default"
 _TIMEOUT_SETTINGS = ("http.lowSpeedLimit=1", "http.lowSpeedTime=300")  # see remote.READ_TIMEOUT_S
-_CREDENTIAL_FILE, _CONFIG_FILE = "credentials", ".gitconfig"  # old git versions only find this name
+_CREDENTIAL_FILE = "credentials"
+_CONFIG_FILE = ".gitconfig"  # old git versions only find this name
 # Best effort for submodules, as in BuildKit and GitHub's checkout action.
 _SHARED_SCOPES = ("https://github.com/", "https://www.github.com/")
 

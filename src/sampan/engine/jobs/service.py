@@ -238,7 +238,8 @@ class JobService:
                 random_id(), name, spec, digest, created_at_nano=now_ns, updated_at_nano=now_ns
             )
             runner = JobRunner(deps, JobRecord(job))
-            job.paused, job.next_fire_at_nano = paused, 0 if paused else runner.find_due(now_ns)
+            job.next_fire_at_nano = 0 if paused else runner.find_due(now_ns)
+            job.paused = paused
             if existing:  # only after validation: Compose reacts by removing the working job
                 raise AlreadyExists(f"job {name} already exists with a different spec")
             await deps.workers.run(deps.store.save, runner.record)

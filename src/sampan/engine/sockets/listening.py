@@ -58,7 +58,8 @@ class SocketListeners:
         if gid < 0 and self.full:
             with suppress(FileNotFoundError):
                 main_stat = self.full[0].stat()
-                gid, mode = main_stat.st_gid, stat.S_IMODE(main_stat.st_mode)
+                gid = main_stat.st_gid
+                mode = stat.S_IMODE(main_stat.st_mode)
         self.close(name)
         self.directory.mkdir(exist_ok=True)
         self.directory.chmod(0o711)

@@ -26,7 +26,8 @@ from sampan.linux.net.tcpdiag import TcpConnection, list_established
 IDLE_S = 3.0  # time without traffic after a response, or without a new connection
 PROXY_RELOAD_S = 5.0  # for a proxy that reads labels; Traefik alone delays changes by 2 s
 
-_ALL_PACKETS, _SYN = 3, b"\x02"  # ETH_P_ALL; TCP's flags
+_ALL_PACKETS = 3  # ETH_P_ALL
+_SYN = b"\x02"  # TCP's flags
 _SOL_PACKET = 263
 _IGNORE_OUTGOING = 23
 _MAX_PACKETS_PER_POLL = 2000

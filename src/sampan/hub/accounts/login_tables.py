@@ -24,7 +24,9 @@ from sqlalchemy import (
 from sampan.hub.db.migrations import make_step
 from sampan.hub.db.schema import make_foreign_key, metadata
 
-LDAP, OIDC = "ldap", "oidc"  # providers
+# providers
+LDAP = "ldap"
+OIDC = "oidc"
 
 
 confirmed_addresses = Table(

@@ -21,7 +21,9 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-SWEEP_LOCK_KEY, JOBS_LOCK_KEY = 0x73616D0001, 0x73616D0002  # advisory lock keys; must never change
+# The keys of advisory locks, which must never change.
+SWEEP_LOCK_KEY = 0x73616D0001
+JOBS_LOCK_KEY = 0x73616D0002
 
 
 POLL_INTERVAL_S = 3.0

@@ -44,7 +44,10 @@ metadata = MetaData()  # of all parts of the hub: accounts and webhooks add thei
 Identifier = BigInteger().with_variant(Integer, "sqlite")  # SQLite auto-numbers only INTEGER
 
 DIGEST_LENGTH = 140  # sha512 and its prefix
-ARRIVING, LIVE, DELETING = "arriving", "live", "deleting"  # states of a blob: see v2/gc.py
+# states of a blob: see v2/gc.py
+ARRIVING = "arriving"
+LIVE = "live"
+DELETING = "deleting"
 BLOB = "blob"
 MANIFEST = "manifest"
 USER = "user"

@@ -287,7 +287,8 @@ class OidcProvider:
                 raise ProviderUnavailable(f"{url}: {error}") from error
             if metadata.issuer.rstrip("/") != issuer.rstrip("/"):
                 raise ProviderUnavailable(f"its issuer is {metadata.issuer}, not {issuer}")
-            cache.metadata, cache.until_s = metadata, time.monotonic() + METADATA_TTL_S
+            cache.metadata = metadata
+            cache.until_s = time.monotonic() + METADATA_TTL_S
         return cache.metadata
 
     async def _redeem(self, metadata: _Metadata, form: dict[str, str]) -> _Tokens:

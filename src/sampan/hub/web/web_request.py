@@ -157,7 +157,8 @@ class WebRequest(HubRequest):
 
         Without one, AutomationWouldStop leads to a page with this question.
         """
-        self.question, choice = question, self.form["automation"]
+        self.question = question
+        choice = self.form["automation"]
         return HandoverChoice(choice) if choice in set(HandoverChoice) else HandoverChoice.ASK
 
     async def run_view(self, view: View, **values: Any) -> ViewResult:

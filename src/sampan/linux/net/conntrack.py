@@ -22,7 +22,9 @@ from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request, attr, attributes, nest
 
 _NETLINK_NETFILTER = 12
-_GET, _DELETE = 0x101, 0x102  # NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_*
+# NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_*
+_GET = 0x101
+_DELETE = 0x102
 _TUPLE_ORIG = 1
 _FILTER = 25
 _TUPLE_IP = 1
@@ -32,7 +34,10 @@ _IPV6_DST = 4
 _PROTO_NUM = 1
 _PROTO_DST_PORT = 3
 _FILTER_ORIG = 1
-_BY_IP_DST, _BY_PROTO, _BY_DST_PORT = 1 << 1, 1 << 3, 1 << 5  # CTA_FILTER_F_CTA_*
+# CTA_FILTER_F_CTA_*
+_BY_IP_DST = 1 << 1
+_BY_PROTO = 1 << 3
+_BY_DST_PORT = 1 << 5
 _MAX_FILTERED_DELETES = 16  # this many deletions cost as much as one dump
 _UDP = bytes([socket.IPPROTO_UDP])
 

@@ -20,7 +20,8 @@ from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.rtmessages import DONE, DUMP, ERROR, NetlinkError, Request, split_messages
 
 _SOL_NETLINK = 270
-_CAP_ACK, _EXT_ACK = 10, 11  # don't echo the request in errors; add error messages
+_CAP_ACK = 10  # don't echo the request in errors
+_EXT_ACK = 11  # add error messages
 _GET_STRICT_CHK = 12
 _BUFFER_BYTES = 1 << 16
 _BATCH_SIZE = 100  # requests whose responses fit the socket's buffer

@@ -15,8 +15,15 @@ from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfmessages import NftMessage
 from sampan.linux.net.rtmessages import CREATE, attr, attributes, nest, pack_text
 
-PREROUTING, FORWARD, OUTPUT, POSTROUTING = 0, 2, 3, 4  # NF_INET_*
-ACCEPT, DROP, JUMP = 1, 0, -3  # NF_*, NFT_JUMP
+# NF_INET_*
+PREROUTING = 0
+FORWARD = 2
+OUTPUT = 3
+POSTROUTING = 4
+# NF_*, NFT_JUMP
+ACCEPT = 1
+DROP = 0
+JUMP = -3
 _FAMILY_NAMES = {number: name for name, number in nf.FAMILIES.items()}
 _META_KEYS = {"iifname": 6, "oifname": 7}  # NFT_META_*
 _META_KEY_NAMES = {number: name for name, number in _META_KEYS.items()}

@@ -26,8 +26,13 @@ IPV6 = AddressType(nf.FAMILIES["ip6"], 8, 16)
 
 _INTEGER = 4  # as nft(8) numbers its types
 _VERDICT = 0xFFFFFF00  # NFT_DATA_VERDICT
-_ANONYMOUS, _CONSTANT, _MAP = 1, 2, 8  # NFT_SET_*
-_HOST_ORDER, _NETWORK_ORDER = 1, 2  # user data that nft(8) needs to list the table
+# NFT_SET_*
+_ANONYMOUS = 1
+_CONSTANT = 2
+_MAP = 8
+# user data that nft(8) needs to list the table
+_HOST_ORDER = 1
+_NETWORK_ORDER = 2
 _VERDICT_REGISTER = 0
 _GOTO = -4  # NFT_GOTO
 _WORD_BYTES = 4  # of numbers and verdicts

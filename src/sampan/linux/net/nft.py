@@ -12,7 +12,9 @@ from typing import Any, Self
 from sampan.errors import Internal, Unsupported
 from sampan.lib.dependencies import NFTABLES
 
-_JSON, _HANDLE = 1 << 4, 1 << 3  # NFT_CTX_OUTPUT_JSON, NFT_CTX_OUTPUT_HANDLE
+# NFT_CTX_OUTPUT_*
+_JSON = 1 << 4
+_HANDLE = 1 << 3
 
 
 class RulesetRejected(Internal):

@@ -30,7 +30,8 @@ _REQUEST = struct.Struct("=BBBxI")  # family, protocol, extensions, states; a so
 _ID_BYTES = 48
 _PORTS = struct.Struct(">HH")
 _HEADER = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
-_MESSAGE_BYTES, _INFO = 72, 2  # struct inet_diag_msg; INET_DIAG_INFO, also the bit that asks for it
+_MESSAGE_BYTES = 72  # struct inet_diag_msg
+_INFO = 2  # INET_DIAG_INFO, also the bit that asks for it
 _OWNER = struct.Struct("=64xII")  # uid and inode in struct inet_diag_msg
 _V6_ONLY = 11  # INET_DIAG_SKV6ONLY
 # struct tcp_info: ms since the last send and receive; bytes acknowledged, received and unsent.

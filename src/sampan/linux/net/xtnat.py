@@ -18,7 +18,9 @@ from sampan.linux.net.rtmessages import attr, nest, pack_text
 
 _L4PROTO = 16  # NFT_META_L4PROTO
 _NETWORK_HEADER = 1
-_MAP_ADDRESS, _MAP_PORT = 1, 2  # NF_NAT_RANGE_*
+# NF_NAT_RANGE_*
+_MAP_ADDRESS = 1
+_MAP_PORT = 2
 _ANY_PORT = 0, 0xFFFF
 _ALIGNMENT_BYTES = 8  # XT_ALIGN
 

@@ -32,7 +32,8 @@ DnsPorts = tuple[int, int]  # UDP, TCP
 
 _PORT = 53
 _CHAIN = Chain("ip", "sampan_dns", "output")
-_DNAT_PRIORITY, _SNAT_PRIORITY = -100, 100  # priorities of NAT
+_DNAT_PRIORITY = -100
+_SNAT_PRIORITY = 100
 _PROTOCOLS = (socket.IPPROTO_UDP, socket.IPPROTO_TCP)
 _SERVER = socket.inet_aton(EMBEDDED_DNS)
 _MATCH_SERVER = nf.load_payload(1, 16, 4), nf.compare_register(_SERVER)  # in the IPv4 header

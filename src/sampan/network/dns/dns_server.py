@@ -126,7 +126,8 @@ class SandboxResolver:
     def _share_throttled(self, question: dns.DnsQuestion, response: bytes) -> None:
         """Pass the answer to `share`, rate-limited by SHARE_INTERVAL_S and MAX_SHARED."""
         if time.monotonic() - self._interval_start_s > SHARE_INTERVAL_S:
-            self._shared, self._interval_start_s = set(), time.monotonic()
+            self._shared = set()
+            self._interval_start_s = time.monotonic()
         if question not in self._shared and len(self._shared) < MAX_SHARED:
             self._shared.add(question)
             self._share(self._udp, response)

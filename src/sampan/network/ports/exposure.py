@@ -73,6 +73,9 @@ def _list_public_ports(chain: Chain) -> Iterator[tuple[int, str]]:
         for _, data in nf.dump(_GET_ELEMENTS, nf.FAMILIES[chain.family], selector):
             for _, element in attributes(dict(attributes(data)).get(3, b"")):
                 key = dict(attributes(dict(attributes(element))[1]))[1]
-                address, proto, port = key[:-8], key[-8], key[-4:-2]  # each padded to four bytes
+                # each padded to four bytes
+                address = key[:-8]
+                proto = key[-8]
+                port = key[-4:-2]
                 if not (address and ip_address(address).is_loopback):
                     yield int.from_bytes(port), _PROTOCOLS[proto]

@@ -33,7 +33,9 @@ from sampan.network.ports.forward_order import (
 log = logging.getLogger(__name__)
 
 CLOSED_CHAIN = "sampan-closed"
-_TABLE, _FORWARD = "filter", "FORWARD"  # iptables' names
+# iptables' names
+_TABLE = "filter"
+_FORWARD = "FORWARD"
 _FIREWALLD = "firewalld"
 _SKIPPED_TABLE_PREFIXES = (OUR_PREFIX, _FIREWALLD)
 _HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing if the kernel has no IPv6

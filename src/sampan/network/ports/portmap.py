@@ -29,7 +29,8 @@ from sampan.network.ports.ruleset import ANY_ADDRESSES
 _SOCKET_TYPES = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _BACKLOG = 128
 _FIRST_UNPRIVILEGED = 1024
-_LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_CLOSE
+_LISTEN = "0A"  # TCP_LISTEN
+_BOUND = "07"  # an unconnected UDP socket shows TCP_CLOSE
 
 
 def format_host_ip(host_ip: str) -> str:

@@ -15,10 +15,13 @@ from sampan.oci.packages.package import Package
 
 _INDEX_ENTRY = struct.Struct(">IIII")
 _HEADER_COUNTS = struct.Struct(">II")
-_TAG_NAME, _TAG_VERSION, _TAG_RELEASE, _TAG_EPOCH, _TAG_LICENSE, _TAG_ARCH, _TAG_SOURCERPM = (
-    *(1000, 1001, 1002, 1003),
-    *(1014, 1022, 1044),
-)
+_TAG_NAME = 1000
+_TAG_VERSION = 1001
+_TAG_RELEASE = 1002
+_TAG_EPOCH = 1003
+_TAG_LICENSE = 1014
+_TAG_ARCH = 1022
+_TAG_SOURCERPM = 1044
 _TYPE_INT32 = 4
 _TYPE_STRING = 6
 _TYPE_I18NSTRING = 9
@@ -34,7 +37,9 @@ _HASH_MAGIC = 0x061561  # Berkeley DB; see dbinc/db_page.h
 _PAGE_HEADER = "8x4x4xIHHxB"  # next page, entries, end of its data, type
 _HASH_PAGE_TYPES = {2, 13}
 _OVERFLOW_PAGE_TYPE = 7
-_H_KEYDATA, _H_OFFPAGE = 1, 3  # a value is inline, or on overflow pages
+# a value is inline, or on overflow pages
+_H_KEYDATA = 1
+_H_OFFPAGE = 3
 
 
 def read_rpm(data: bytes, source: str) -> Iterator[Package]:

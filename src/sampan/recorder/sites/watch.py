@@ -39,7 +39,8 @@ from sampan.wire.recorder.formatting import format_local_time
 _REQUEST_LOG_PATH = "domains/caddy/run/requests.log"
 _LAST_REQUEST_MARK = "requests"  # the mark with the time of the last request that was counted
 # The second comes from the domains watch.
-_PROXY_SUBJECT, _CADDY_SUBJECT = "the proxy", "proxy Caddy"
+_PROXY_SUBJECT = "the proxy"
+_CADDY_SUBJECT = "proxy Caddy"
 _DOMAINS_COMMAND = "sampan domains"
 
 

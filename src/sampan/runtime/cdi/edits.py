@@ -87,7 +87,9 @@ def _describe_node(node: CdiNode, source: str) -> dict[str, Any]:
         if not is_complete:
             if not actual or kind not in {"", actual}:
                 raise Internal(f"CDI device injection failed: {source}: not such a device node")
-            kind, major, minor = actual, os.major(file_stat.st_rdev), os.minor(file_stat.st_rdev)
+            kind = actual
+            major = os.major(file_stat.st_rdev)
+            minor = os.minor(file_stat.st_rdev)
         mode = file_stat.st_mode if actual else mode
     mode = stat.S_IMODE(mode if node.file_mode is None else node.file_mode)
     return {"path": node.path, "type": kind, "major": major, "minor": minor, "fileMode": mode}

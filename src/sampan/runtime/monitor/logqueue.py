@@ -125,7 +125,8 @@ class QueueWriter:
         dropped.
         """
         if (current := self._read_position()) != position:
-            position, progress_at = current, time.monotonic()
+            position = current
+            progress_at = time.monotonic()
         if self._is_full():
             if time.monotonic() - progress_at < STALL_S:
                 self._timer = self._loop.call_later(

@@ -98,7 +98,8 @@ class OomWatch:
             return
         if (kills := _count_kills(text)) > self._kills:
             self._kills = kills
-            self.last_oom_ns, self.is_at_limit = time.time_ns(), b"\noom 0\n" not in text
+            self.last_oom_ns = time.time_ns()
+            self.is_at_limit = b"\noom 0\n" not in text
             self._on_oom()
 
     def stop(self) -> None:

@@ -126,7 +126,8 @@ class Recompressor:
             has_more = True
             while has_more:
                 data = stream.read(CHUNK)
-                has_more, self.read_bytes = bool(data), file.tell()
+                has_more = bool(data)
+                self.read_bytes = file.tell()
                 if chunk := compressor.compress(data) if has_more else compressor.flush():
                     writer.write(chunk)
                     yield chunk

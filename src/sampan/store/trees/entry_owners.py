@@ -15,7 +15,9 @@ from sampan.lib.tar.reader import TarEntry
 from sampan.linux.idmap import IdMap
 
 CAPABILITY_XATTR = "security.capability"
-_REVISION_2, _REVISION_3 = 0x02000000, 0x03000000  # <linux/capability.h>: 3 adds a root UID
+# <linux/capability.h>: 3 adds a root UID
+_REVISION_2 = 0x02000000
+_REVISION_3 = 0x03000000
 _MAGIC = struct.Struct("<I")
 _ROOT_UID = struct.Struct("<I")
 _REVISION_2_BYTES = 20

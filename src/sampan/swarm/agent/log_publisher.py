@@ -23,7 +23,9 @@ from sampan.swarm.model import Task
 
 log = logging.getLogger(__name__)
 
-MAX_BATCH_LINES, MAX_BATCH_BYTES = 2000, 64 << 10  # small batches are combined up to these limits
+# small batches are combined up to these limits
+MAX_BATCH_LINES = 2000
+MAX_BATCH_BYTES = 64 << 10
 MAX_QUEUED_BATCHES = 4  # batches
 
 LogBatchQueue = asyncio.Queue[Sequence[TaskLogLine] | str | None]

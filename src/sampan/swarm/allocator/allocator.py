@@ -67,11 +67,9 @@ class Allocator(Reconciler[Key]):
 
     def list_initial_keys(self) -> Iterable[Key]:
         """Rebuild the allocations from the store, and return the keys of all objects to check."""
-        self._addresses, self._ports, self._networks = (
-            AddressPools(),
-            MeshPortAllocator(),
-            NetworkLookup(),
-        )
+        self._addresses = AddressPools()
+        self._ports = MeshPortAllocator()
+        self._networks = NetworkLookup()
         self._planned = {}
         self._waiting_for_address = {}
         for network in self.tables.all(Network):

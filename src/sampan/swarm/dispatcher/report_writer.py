@@ -21,7 +21,8 @@ from sampan.swarm.store.interface import ObjectMissing, OutOfDate, Store, Update
 
 BATCH_DELAY_NS = NANOS // 100
 MAX_BATCH_SIZE = 500
-BATCH_ATTEMPTS, SINGLE_ATTEMPTS = 3, 20  # tries
+BATCH_ATTEMPTS = 3
+SINGLE_ATTEMPTS = 20
 CONFLICT_BACKOFF_NS = NANOS // 100
 
 

@@ -35,7 +35,9 @@ LOGIN_TIMEOUT_S = 5.0
 
 EtcdJson = dict[str, Any]  # the gateway's JSON; read only by the modules of this package
 TlsProvider = Callable[[], ssl.SSLContext | None]
-INVALID_ARGUMENT, UNAUTHENTICATED = 3, 16  # gRPC's codes
+# gRPC's codes
+INVALID_ARGUMENT = 3
+UNAUTHENTICATED = 16
 
 
 class EtcdUnavailable(Unavailable):

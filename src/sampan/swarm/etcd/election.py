@@ -40,7 +40,8 @@ def _read_loop_time() -> float:
 class Election:
     """The candidacy of the manager `node_id`. Implements members.EtcdMembership."""
 
-    period_s, grace_s = 0.3, 0.0  # the lease already acts as the grace period
+    period_s = 0.3
+    grace_s = 0.0  # the lease already acts as the grace period
 
     def __init__(
         self,
@@ -162,7 +163,9 @@ class Election:
             now = self._clock()
             request: EtcdJson = {"TTL": str(TTL_S)}
             response = await self._client.call("/v3/lease/grant", request, timeout_s=timeout_s)
-            self._lease, self._ttl_s, self._renewed_at = response["ID"], float(response["TTL"]), now
+            self._lease = response["ID"]
+            self._ttl_s = float(response["TTL"])
+            self._renewed_at = now
 
     async def _keep_alive(self, timeout_s: float) -> bool:
         """Renew the lease, and return whether it still existed."""

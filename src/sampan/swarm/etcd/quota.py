@@ -37,7 +37,10 @@ RETENTION_S = 600.0
 SHARED_RETENTION_S = 3600.0
 DEFAULT_QUOTA_BYTES = 2 << 30  # etcd's
 QUOTA_METRIC = "etcd_server_quota_backend_bytes"
-FULL_RATIO, LOW_SPACE_RATIO, EARLY_WARNING_RATIO = 0.9, 0.75, 0.5  # of the quota
+# Fractions of etcd's quota.
+FULL_RATIO = 0.9
+LOW_SPACE_RATIO = 0.75
+EARLY_WARNING_RATIO = 0.5
 DEFRAGMENT_TIMEOUT_S = 300.0
 _COMPACTED = 11  # gRPC: out of range
 _COUNT_ALL_KEYS: EtcdJson = {

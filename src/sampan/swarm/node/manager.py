@@ -65,7 +65,8 @@ log = logging.getLogger(__name__)
 
 RETRY_DELAY_S = 0.3
 # Polling intervals while etcd logs no leader change.
-IDLE_POLL_INTERVAL_S, SINGLE_MANAGER_POLL_INTERVAL_S = 1.0, 10.0
+IDLE_POLL_INTERVAL_S = 1.0
+SINGLE_MANAGER_POLL_INTERVAL_S = 10.0
 
 
 class StoreMissing(DataLoss):

@@ -298,7 +298,8 @@ class SwarmNode:
             tables = self.get_store().tables
             error = ""
         except Unavailable as failure:
-            tables, error = None, failure.message
+            tables = None
+            error = failure.message
         if self._member is not None:
             error = self._member.error or self._member.etcd_failure_reason
         if self._member is None and self._error is None:

@@ -19,7 +19,9 @@ from sampan.swarm.model import ScalingStatus
 TOLERANCE = 0.1
 STABILIZATION_NS = 30 * NANOS  # after a change, until the new tasks have their share of the load
 
-CPU, REQUESTS = "% of one CPU", " connections/s"  # the units of loads
+# the units of loads
+CPU = "% of one CPU"
+REQUESTS = " connections/s"
 
 Loads = Mapping[str, Sequence[int]]  # the loads of the running tasks, by unit
 

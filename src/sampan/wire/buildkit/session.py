@@ -28,7 +28,9 @@ SSH_ID_HEADER = "buildkit.ssh.id"  # FORWARD_AGENT: which agent
 UPLOAD_PATH_HEADER = "urlpath"  # UPLOAD: the path of the URL that the build was given
 UPLOAD_URL = "http://buildkit-session/"  # URL prefix of uploads
 DIRECTORY_HEADER = "dir-name"  # FILES_IN: which of the client's directories
-EXCLUDE_HEADER, FOLLOW_HEADER = "exclude-patterns", "followpaths"  # FILES_IN: which of its files
+# The headers that select which files the client sends.
+EXCLUDE_HEADER = "exclude-patterns"
+FOLLOW_HEADER = "followpaths"
 INCLUDE_HEADER = "include-patterns"  # FILES_IN, too
 EXPORTER_HEADER = "buildkit-attachable-exporter-id"  # FILES_OUT: which exporter of the request
 # FILES_OUT: the transfer covers all platforms, so mode=delete may remove other files.

@@ -28,7 +28,8 @@ def move_clock(path):
     def now(kind, tz=None):
         return kind.fromtimestamp(time.time(), tz)
 
-    time.time_ns, time.time = now_ns, lambda: now_ns() / 1e9
+    time.time_ns = now_ns
+    time.time = lambda: now_ns() / 1e9
     # `datetime` asks the C library itself, and its class takes no assignment
     gc.get_referents(dt.datetime.__dict__)[0]["now"] = classmethod(now)
     ctypes.pythonapi.PyType_Modified(ctypes.py_object(dt.datetime))

@@ -40,7 +40,8 @@ def publish(node, image):
 
 
 def test_nodes_get_an_image_from_each_other_when_the_registry_is_gone(swarm, registry):
-    (address, process), manager = registry, swarm.nodes[0]
+    (address, process) = registry
+    manager = swarm.nodes[0]
     image = f"{address}/lab/app:1"
     publish(manager, image)
     words = ("--constraint", "node.role==worker", "--replicas-max-per-node=1")

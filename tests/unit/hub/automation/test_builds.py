@@ -172,7 +172,8 @@ def poll(world, tmp_path):
         clock[0] += after_s * 10**9
         asyncio.run(poll_due())
 
-    run.queued, run.folder = [], scratch(tmp_path)
+    run.queued = []
+    run.folder = scratch(tmp_path)
     run.poller = Poller(
         database=world.database,
         sealer=SEALER,

@@ -93,7 +93,8 @@ def test_a_copy_answers_for_an_upstream_that_does_not(hub, upstream, name, statu
     path = f"/v2/mirror/{name}/app"
     hub.get(f"{path}/manifests/1")
     hub.get(f"{path}/blobs/{layer}")
-    upstream.status, upstream.is_silent = status, not status
+    upstream.status = status
+    upstream.is_silent = not status
     response = hub.get(f"{path}/manifests/1")
     assert (response.status, response.headers["Docker-Content-Digest"]) == (200, manifest)
     assert hub.get(f"{path}/blobs/{layer}").status == 200

@@ -110,7 +110,8 @@ class Company(WebServer):
                 extra = {name: self.people[self.person][name] for name in self.id_token_claims}
                 shape = self.provider.handle_token_request(text, headers, extra).to_dict()
             except Exception as error:  # noqa: BLE001 - whatever the library finds wrong
-                status, shape = 400, {"error": "invalid_grant", "error_description": str(error)}
+                status = 400
+                shape = {"error": "invalid_grant", "error_description": str(error)}
         elif path == "/userinfo":
             shape = self.provider.handle_userinfo_request(None, headers).to_dict()
         body = json.dumps(self.tamper(shape)).encode()

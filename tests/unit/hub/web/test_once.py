@@ -8,7 +8,8 @@ from unit.hub.whole import PASSWORD, Tool, Visitor
 def _twice(visitor, path, **fields):
     """The same form again, before the first answer is there."""
     other = Visitor(visitor.hub)
-    other.cookies, other.page = dict(visitor.cookies), visitor.page
+    other.cookies = dict(visitor.cookies)
+    other.page = visitor.page
     with ThreadPoolExecutor(2) as pool:
         sent = [
             pool.submit(browser.send, path, follow=False, **fields) for browser in (visitor, other)

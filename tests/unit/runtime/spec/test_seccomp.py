@@ -108,8 +108,14 @@ def test_what_cannot_be_compiled_is_left_to_the_runtime(tmp_path):
     assert json.loads(config.read_text()) == {"linux": {"seccomp": profile}}
 
 
-X86_64, X86, ARM64, ARM = 0xC000003E, 0x40000003, 0xC00000B7, 0x40000028  # <linux/audit.h>
-ALLOW, ERRNO = 0x7FFF0000, 0x00050000  # <linux/seccomp.h>
+# <linux/audit.h>
+X86_64 = 0xC000003E
+X86 = 0x40000003
+ARM64 = 0xC00000B7
+ARM = 0x40000028
+# <linux/seccomp.h>
+ALLOW = 0x7FFF0000
+ERRNO = 0x00050000
 
 
 def answer(program, architecture, number):

@@ -40,7 +40,10 @@ class Machine:
     """What survives the agent: containers and files. An Executor too."""
 
     def __init__(self) -> None:
-        self.containers, self.documents, self.log = {}, {}, {}  # by task id
+        # by task id
+        self.containers = {}
+        self.documents = {}
+        self.log = {}
         self.starts = Counter()
         self.failures = {}  # of preparing, by image
         self.disk_full = False

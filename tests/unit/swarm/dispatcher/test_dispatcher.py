@@ -80,7 +80,8 @@ async def test_reports_are_written_together_and_again_after_a_lost_race(world, l
             raise OutOfDate
         return await apply(*changes)
 
-    world.store.apply, writer = lose_at_first, world.managers[0].dispatcher._reports
+    world.store.apply = lose_at_first
+    writer = world.managers[0].dispatcher._reports
     await asyncio.gather(*(writer.write("node1", [report(n, TaskState.RUNNING)]) for n in names))
     assert set(map(world.state, names)) == {TaskState.RUNNING}
     assert losses or len(tries) == 1

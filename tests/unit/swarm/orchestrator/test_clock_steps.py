@@ -43,7 +43,8 @@ async def test_a_schedule_follows_the_corrected_clock(swarm, lasts_s):
     web = await begin(swarm, schedule="* * * * *", lasts_s=lasts_s)
     swarm.clock.ahead_ns = MONTH_NS
     await sleep(85)
-    swarm.clock.ahead_ns, before = 0, web.record.job.iteration
+    swarm.clock.ahead_ns = 0
+    before = web.record.job.iteration
     assert before
     await sleep(lasts_s + 60)
     assert before < web.record.job.iteration <= before + 2

@@ -82,10 +82,16 @@ class RunningBuild:
         child = type(self)(
             SolveRequest(Session=self.session, SourcePolicySession=self.policy_session)
         )
-        child.entitlements, child.name, child.imports = self.entitlements, self.name, self.imports
-        child.log, child.vertices = self.log, self.vertices
-        child.inputs, child.is_frontend, child.uploads = inputs, True, self.uploads
-        child.failed_steps, child.attributes = self.failed_steps, self.attributes
+        child.entitlements = self.entitlements
+        child.name = self.name
+        child.imports = self.imports
+        child.log = self.log
+        child.vertices = self.vertices
+        child.inputs = inputs
+        child.is_frontend = True
+        child.uploads = self.uploads
+        child.failed_steps = self.failed_steps
+        child.attributes = self.attributes
         child.limits = {name: self.attributes.get(name, "") for name in LIMIT_ATTRIBUTES}
         return child
 

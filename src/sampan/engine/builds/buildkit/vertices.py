@@ -268,7 +268,8 @@ class StageVertices:
             self._step = self._owner.start_vertex(
                 f"{prefix} {event.text}".strip(), inputs, event.digest
             )
-            self._last_digest, self._owner.last = self._step.digest, self._step
+            self._last_digest = self._step.digest
+            self._owner.last = self._step
 
     def _finish(self) -> None:
         """Mark the current step, if any, as done."""

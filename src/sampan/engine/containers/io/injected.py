@@ -56,8 +56,11 @@ def unpack_files(archive: bytes, owner: tuple[int, int] | None) -> list[Injected
 
 def pack_file(file: InjectedFile) -> bytes:
     info = tarfile.TarInfo(file.Path.lstrip("/"))
-    info.size, info.mtime = len(file.Content), int(time.time())
-    info.mode, info.uid, info.gid = file.Mode, file.Uid, file.Gid
+    info.size = len(file.Content)
+    info.mtime = int(time.time())
+    info.mode = file.Mode
+    info.uid = file.Uid
+    info.gid = file.Gid
     with tarfile.open(fileobj=(buffer := io.BytesIO()), mode="w") as tar:
         tar.addfile(info, io.BytesIO(file.Content))
     return buffer.getvalue()
@@ -75,7 +78,8 @@ def detect_files(upper: Path, created_ns: int, started_ns: int) -> Iterator[Inje
         for name in names:
             with suppress(FileNotFoundError):
                 file_stat = os.lstat(name, dir_fd=dir_fd)
-                mtime_ns, path = file_stat.st_mtime_ns, Path(directory, name).relative_to(upper)
+                mtime_ns = file_stat.st_mtime_ns
+                path = Path(directory, name).relative_to(upper)
                 timestamps = (created_ns, started_ns, file_stat.st_ctime_ns)
                 if (
                     stat.S_ISREG(file_stat.st_mode)

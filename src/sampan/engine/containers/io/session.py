@@ -194,7 +194,8 @@ class DetachScanner:
                     forwarded += data[offset:]
                     break
                 forwarded += data[offset:start]
-                self._matched, offset = 1, start + 1
+                self._matched = 1
+                offset = start + 1
             elif data[offset] == keys[self._matched]:
                 self._matched += 1
                 offset += 1

@@ -122,9 +122,11 @@ class HealthChecks(ContainerOperation, kw_only=True):
             message = rules.decode_output(output)
         except TimeoutError as error:
             partial_output = rules.decode_output(getattr(error, "output", b""))
-            code, message = -1, rules.describe_timeout(probe.timeout_ns, partial_output)
+            code = -1
+            message = rules.describe_timeout(probe.timeout_ns, partial_output)
         except (SampanError, OSError) as error:  # missing program, too many open files
-            code, message = -1, str(error)
+            code = -1
+            message = str(error)
         self.probes += 1
         self.failed_probes += code != 0
         return HealthResult(started_ns, gotime.now_ns(), code, message)

@@ -113,7 +113,8 @@ class ResultExporter(ResultWriter, kw_only=True):
                 published = await self.workers.run(self.write, call, lease, naming)
                 kind = "manifest list" if result.is_index else "manifest"
                 vertex.update_status(f"exporting {kind} {published.top.digest}", done=True)
-                response, named_image = make_exporter_response(published.top), published.found
+                response = make_exporter_response(published.top)
+                named_image = published.found
             else:
                 vertex.update_status(f"writing image {result.image.id}", done=True)
                 named_image = NamedImage(await self._annotate(result.image, exporter))
