@@ -34,7 +34,7 @@ def session(request, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(request.param))
     monkeypatch.setattr(reading, "_LARGE_FILE_BYTES", 200_000)
     for module in (changes, reading):  # however full this machine's disk is
-        monkeypatch.setattr(module, "measure_spare", lambda _folder: 1 << 30)
+        monkeypatch.setattr(module, "measure_spare_bytes", lambda _folder: 1 << 30)
     settings = BackupSettings(repository=str(make_repository(tmp_path)[0]), key=KEY)
     restic = Restic(settings, tmp_path / "cache", "engine")
     (tmp_path / "work").mkdir()

@@ -84,7 +84,7 @@ def test_a_later_daemon_keeps_what_is_there_until_it_knows_all(nft):
         later = make(fresh)
         later.add_ports([port(2, "172.30.0.9"), port(3)])
         assert {1, 2} <= set(published())
-        later.release()
+        later.finish_restore()
         assert published() == {2: "172.30.0.9", 3: "172.30.0.2"}
 
 
@@ -132,7 +132,7 @@ def test_ports_of_an_earlier_daemon_are_written_once(nft, monkeypatch):
         later.restore_ports([port(1)])
         later.restore_ports([port(3)])
         assert ran == []
-        later.release()
+        later.finish_restore()
         assert published() == {1: "172.30.0.2", 3: "172.30.0.2"}
 
 

@@ -31,7 +31,7 @@ async def test_addresses_of_both_versions_are_given(arena, network):
     assert (box.ipv6, box.prefix6, box.gateway6) == ("fd00:214::2", 64, GATEWAY)
     assert (bool(box.ipv4), other.ipv6) == (True, "fd00:214::3")
     with box.netlink() as inside:
-        assert "fd00:214::2/64" in [str(entry) for _, entry in inside.addresses()]
+        assert "fd00:214::2/64" in [str(entry) for _, entry in inside.list_addresses()]
     assert box.list_gateways() == [box.gateway, GATEWAY]
 
 

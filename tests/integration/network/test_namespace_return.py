@@ -5,12 +5,12 @@ import sys
 
 SCRIPT = """
 from contextlib import suppress
-from sampan.linux.namespaces import OWN, enter_new_netns
+from sampan.linux.namespaces import CURRENT_NETNS, enter_new_netns
 
-before = OWN.readlink()
+before = CURRENT_NETNS.readlink()
 with suppress(PermissionError), enter_new_netns():
     pass
-print(OWN.readlink() == before)
+print(CURRENT_NETNS.readlink() == before)
 """
 
 

@@ -41,7 +41,7 @@ async def test_without_a_gateway_every_address_is_the_containers_also_after_a_re
 ):
     first = await arena.run(await create(arena, "macvlan", parent=parent))
     assert (first.ipv4, first.gateway) == ("10.215.0.1", "")
-    assert arena.service._parts.controller.view(first.id).forwards  # names outside resolve
+    assert arena.service._parts.controller.get_dns_view(first.id).forwards  # names outside resolve
     await arena.restart(first)
     assert (await arena.run("n")).reaches(first) == "10.215.0.2"
 

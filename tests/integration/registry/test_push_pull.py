@@ -72,7 +72,7 @@ async def test_by_digest_and_all_tags(registry, make_engine):
     items = await pulled(engine, name, digest)
     assert items[0]["id"] == digest
     image = engine.images.resolve(f"{name}@{digest}")
-    assert engine.images.references(image.id) == []
+    assert engine.images.list_tags(image.id) == []
     assert await removed(engine, f"{name}@{digest}")
 
     items = await pulled(engine, name)

@@ -122,7 +122,7 @@ async def test_a_start_that_hangs_keeps_no_other_daemon_from_starting(bench, han
 
 async def test_what_the_runtime_cant_end_is_waited_for_once(bench, tmp_path, monkeypatch):
     """The next daemon's start would take as long as there are such containers, three times."""
-    for name, limit_s in (("DELETE_PATIENCE_S", 0.3), ("LEAST_DELETE_PATIENCE_S", 0.05)):
+    for name, limit_s in (("DELETE_BUDGET_S", 0.3), ("MIN_DELETE_TIMEOUT_S", 0.05)):
         monkeypatch.setattr(tasks_module, name, limit_s)
     await bench.restart()
     path = write_script(tmp_path / "crun-stuck", f"exec sleep {NAP}")

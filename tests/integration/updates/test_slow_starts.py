@@ -18,8 +18,8 @@ pytestmark = pytest.mark.timeout(240)
 
 IMPATIENT_DAEMON = """import runpy
 from sampan.engine.updates import policy, readiness
-policy.TIMEOUT_S = 2
-readiness.PROGRESS_S = 3
+policy.DEFAULT_READY_TIMEOUT_S = 2
+readiness.PROGRESS_WINDOW_S = 3
 readiness.REPORT_INTERVAL_S = 1
 runpy.run_module("sampan.cli", run_name="__main__")
 """

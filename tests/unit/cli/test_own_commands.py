@@ -214,7 +214,7 @@ def test_a_verb_that_is_a_group_lists_its_commands(sampan):
 
 def test_ps_and_run_load_no_help():
     code = (
-        "import sys; from sampan.cli.main import load; load('ps'); load('run');"
+        "import sys; from sampan.cli.main import load_command as load; load('ps'); load('run');"
         "print([name for name in sys.modules if name.endswith(('usage', 'lessons', 'examples'))])"
     )
     assert subprocess.check_output([sys.executable, "-c", code], text=True) == "[]\n"

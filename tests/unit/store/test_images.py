@@ -65,8 +65,8 @@ def test_names_point_to_one_image_at_a_time(store, add):
     assert store.images.tag(named("app"), first.id) is None
     assert store.images.tag(named("app:latest"), first.id) is None
     assert store.images.tag(named("docker.io/library/app"), two.id) == first.id
-    assert store.images.references(first.id) == []
-    assert [name.familiar for name in store.images.references(two.id)] == ["app:latest"]
+    assert store.images.list_tags(first.id) == []
+    assert [name.familiar for name in store.images.list_tags(two.id)] == ["app:latest"]
     store.images.untag(named("app"))
     store.images.untag(named("app"))
     assert store.images.find(named("app")) is None
@@ -164,7 +164,7 @@ def test_all_names_are_what_each_image_says(store, add):
     for text in ("b", "a"):
         store.images.tag(named(text), first.id)
     store.images.record_digest("docker.io/library/app", DIGEST, two.id)
-    assert store.images.list_all_tags() == {first.id: store.images.references(first.id)}
+    assert store.images.list_all_tags() == {first.id: store.images.list_tags(first.id)}
     digests = store.images.list_all_digests()
     assert [digest.familiar for digest in digests.pop(two.id)] == store.images.digests(two.id)
     assert digests == {}

@@ -74,16 +74,16 @@ class Swarm:
             peers=(*nodes, *map(OverlayPeer, BACKENDS, (near, far))),
         )
 
-    async def apply(self, host, *networks, thorough=False):
+    async def apply(self, host, *networks, force=False):
         """Tell one host, and return its problems."""
         own = {"node_address": f"{host.ingress}/24"}
         states = tuple(replace(state, **own) if state.ingress else state for state in networks)
         topology = Topology(host.vtep, 4789, states, self.mesh)
-        return await host.service.apply(topology, force=thorough)
+        return await host.service.apply(topology, force=force)
 
-    async def tell(self, *networks, thorough=False):
+    async def tell(self, *networks, force=False):
         for host in self.hosts:
-            assert await self.apply(host, *networks, thorough=thorough) == []
+            assert await self.apply(host, *networks, force=force) == []
 
     def scale(self, *backends):
         """Return the network `front` with these backends of `web`."""

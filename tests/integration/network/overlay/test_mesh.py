@@ -57,7 +57,7 @@ async def test_a_host_that_falls_silent_is_avoided_until_it_answers(swarm, backe
     told = asyncio.Queue()
 
     async def tell(silent):
-        await idle.service._call(parts.overlays.avoid, silent)
+        await idle.service._call(parts.overlays.avoid_nodes, silent)
         await told.put(silent)
 
     inside = partial(idle.service._call, parts.mesh.run_in_sandbox)

@@ -140,7 +140,7 @@ async def test_a_partition_heals_with_one_resync(swarm, front):
     await swarm.apply(swarm.hosts[0], replace(swarm.scale(WEB), peers=swarm.front.peers[:1]))
     assert list_answers(3, shell, backends) == [WEB] * 3
     swarm.wires.plug(1, connected=True)
-    await swarm.tell(swarm.front, thorough=True)
+    await swarm.tell(swarm.front, force=True)
     for client in (shell, backends[1]):
         assert list_answers(4, client, backends) in IN_TURNS
 

@@ -15,8 +15,8 @@ pytestmark = pytest.mark.anyio
 @pytest.fixture
 async def near(swarm, front, monkeypatch):
     for module in (vips, overlays):
-        monkeypatch.setattr(module, "LONGEST_REST_S", 0.05)
-    retrying = asyncio.ensure_future(swarm.hosts[0].service.catch_up())
+        monkeypatch.setattr(module, "MAX_COOLDOWN_S", 0.05)
+    retrying = asyncio.ensure_future(swarm.hosts[0].service.run_deferred())
     yield swarm.hosts[0]
     retrying.cancel()
 

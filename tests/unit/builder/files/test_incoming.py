@@ -23,12 +23,12 @@ def test_contents_may_come_mixed(arrivals):
     first = arrivals.announce(TarEntry(name="d/one", size_bytes=4, uid=7))
     two = arrivals.announce(TarEntry(name="two", size_bytes=2))
     assert (first, two) == (1, 2)
-    arrivals.data(two, b"x")
-    arrivals.data(first, b"ab")
-    arrivals.data(two, b"y")
-    arrivals.data(first, b"cd")
-    arrivals.end(first)
-    arrivals.end(two)
+    arrivals.write(two, b"x")
+    arrivals.write(first, b"ab")
+    arrivals.write(two, b"y")
+    arrivals.write(first, b"cd")
+    arrivals.finish_file(first)
+    arrivals.finish_file(two)
     with arrivals.build_tree() as tree:
         assert tree.names("") == ["d", "two"]
         assert (content(tree, "d/one"), content(tree, "two")) == (b"abcd", b"xy")
@@ -40,10 +40,10 @@ def test_a_file_may_have_grown_or_shrunk(arrivals):
     grown = arrivals.announce(TarEntry(name="grown", size_bytes=2))
     shrunk = arrivals.announce(TarEntry(name="shrunk", size_bytes=9))
     for piece in (b"a", b"bc", b"d"):
-        arrivals.data(grown, piece)
-    arrivals.data(shrunk, b"z")
-    arrivals.end(grown)
-    arrivals.end(shrunk)
+        arrivals.write(grown, piece)
+    arrivals.write(shrunk, b"z")
+    arrivals.finish_file(grown)
+    arrivals.finish_file(shrunk)
     with arrivals.build_tree() as tree:
         assert (content(tree, "grown"), content(tree, "shrunk")) == (b"abcd", b"z")
         assert tree.find("grown").size_bytes == 4
@@ -52,8 +52,8 @@ def test_a_file_may_have_grown_or_shrunk(arrivals):
 def test_hard_links_share_content(arrivals):
     first = arrivals.announce(TarEntry(name="a", size_bytes=1))
     assert arrivals.announce(TarEntry(name="b", kind=TarKind.HARD_LINK, link="a")) is None
-    arrivals.data(first, b"!")
-    arrivals.end(first)
+    arrivals.write(first, b"!")
+    arrivals.finish_file(first)
     with arrivals.build_tree() as tree:
         assert content(tree, "b") == b"!"
         assert tree.find("b").kind is TarKind.REGULAR
@@ -68,7 +68,7 @@ def test_names_that_lead_out_are_refused(arrivals, name):
 
 def test_content_nobody_asked_for_is_refused(arrivals):
     with pytest.raises(UnknownFile):
-        arrivals.data(0, b"x")
+        arrivals.write(0, b"x")
     with pytest.raises(InvalidArgument):
         arrivals.announce(TarEntry(name="b", kind=TarKind.HARD_LINK, link="a"))
     arrivals.close()

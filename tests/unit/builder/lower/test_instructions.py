@@ -186,7 +186,7 @@ def test_the_later_one_of_env_and_arg_counts():
 )
 def test_flags_of_copy_and_add(line, field, value):
     vertex = stage(f"FROM x\nENV u=7 m=0640\n{line}\n").chain[-1]
-    assert getattr(vertex.op._transfer, field) == value
+    assert getattr(vertex.op._plan, field) == value
 
 
 def test_a_copy_from_a_stage_has_it_as_input():
@@ -197,7 +197,7 @@ def test_sources_of_add():
     lowered = stage(
         "FROM x\nENV s=sha256:1\nADD --checksum=$s --keep-git-dir=true https://h/r.git /\n"
     )
-    wanted = lowered.chain[-1].op._transfer.wanted
+    wanted = lowered.chain[-1].op._plan.wanted
     assert (wanted.checksum, wanted.keep_git_dir, wanted.is_add) == ("sha256:1", True, True)
     assert wanted.sources == ("https://h/r.git",)
 

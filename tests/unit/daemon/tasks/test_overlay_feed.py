@@ -39,8 +39,8 @@ class Network:
         self.calls: list[tuple[Topology, bool]] = []
         self.called = asyncio.Event()
 
-    async def apply(self, wanted, *, thorough=False):
-        self.calls.append((wanted, thorough))
+    async def apply(self, wanted, *, force=False):
+        self.calls.append((wanted, force))
         self.called.set()
         return self.answers.pop(0) if self.answers else []
 
@@ -71,7 +71,7 @@ async def test_what_failed_is_tried_again_until_it_is_done():
     with suppress(asyncio.CancelledError):
         await running
     assert feed.problems == ()
-    assert [thorough for _, thorough in network.calls] == [False, True, True]
+    assert [force for _, force in network.calls] == [False, True, True]
 
 
 async def test_a_node_that_leaves_has_no_networks():

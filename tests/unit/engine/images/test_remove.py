@@ -92,7 +92,7 @@ def test_by_id_a_running_container_cant_be_forced(engine, force):
         f"conflict: unable to delete {image.id[7:19]} (cannot be forced) - "
         "image is being used by running container cccccccccccc"
     )
-    assert engine.images.references(image.id)
+    assert engine.images.list_tags(image.id)
 
 
 def test_forcing_the_name_of_a_running_container_only_takes_the_name(engine):

@@ -96,7 +96,7 @@ def test_saved_images_are_loaded_with_their_names(engine):
     engine.tag(image, "two:x")
     data = save(engine, "one", "two:x")
     assert member(data, "manifest.json")[0]["RepoTags"] == ["one:latest", "two:x"]
-    for reference in engine.images.references(image.id):
+    for reference in engine.images.list_tags(image.id):
         engine.images.untag(reference)
     engine.images.remove(image.id)
     assert load(engine, data) == [

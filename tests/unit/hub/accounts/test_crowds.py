@@ -25,7 +25,7 @@ def test_guesses_side_by_side_are_counted_like_others(harbour, monkeypatch):
     def guess(number):
         ready.wait(60)
         with pytest.raises((WrongCredentials, TooManyAttempts)):
-            logins.check(LoginAttempt("alice", f"guess {number}", "192.0.2.1"))
+            logins.authenticate(LoginAttempt("alice", f"guess {number}", "192.0.2.1"))
 
     monkeypatch.setattr(harbour.services.passwords, "verify", verify)
     with ThreadPoolExecutor(12) as pool:
@@ -35,7 +35,7 @@ def test_guesses_side_by_side_are_counted_like_others(harbour, monkeypatch):
 
 def test_right_ones_side_by_side_are_all_let_in(harbour):
     def enter(_):
-        return harbour.services.logins.check(LoginAttempt("bob", PASSWORD, "192.0.2.2")).name
+        return harbour.services.logins.authenticate(LoginAttempt("bob", PASSWORD, "192.0.2.2")).name
 
     with ThreadPoolExecutor(12) as pool:
         assert set(pool.map(enter, range(12))) == {"bob"}

@@ -28,11 +28,11 @@ def test_a_later_request_takes_over(session):
     with pytest.raises(UploadInvalid):
         session.append(first, b"lost")
     with pytest.raises(UploadInvalid):
-        session.check(first, digest_of(b"one"))
+        session.verify(first, digest_of(b"one"))
     session.release(first)  # changes nothing for the second
     session.append(second, b"two")
     assert (session.size, session.path.read_bytes()) == (6, b"onetwo")
-    session.check(second, digest_of(b"onetwo"))
+    session.verify(second, digest_of(b"onetwo"))
     with pytest.raises(UploadInvalid):
         session.append(second, b"after the end")
 
@@ -53,8 +53,8 @@ def test_sha512_is_checked_too(session):
     owner = session.fetch()
     session.append(owner, b"x")
     with pytest.raises(DigestInvalid):
-        session.check(owner, "sha512:" + hashlib.sha512(b"y").hexdigest())
-    session.check(session.fetch(), "sha512:" + hashlib.sha512(b"x").hexdigest())
+        session.verify(owner, "sha512:" + hashlib.sha512(b"y").hexdigest())
+    session.verify(session.fetch(), "sha512:" + hashlib.sha512(b"x").hexdigest())
 
 
 def test_a_full_disk_leaves_the_session_where_it_stood(session):
@@ -73,17 +73,17 @@ def test_a_full_disk_leaves_the_session_where_it_stood(session):
             session.append(owner, b"partly")
         assert session.path.read_bytes() == b"good"
     session.append(owner, b" again")
-    session.check(owner, digest_of(b"good again"))
+    session.verify(owner, digest_of(b"good again"))
 
 
 def test_a_checked_session_belongs_to_nobody_else(session):
     owner = session.fetch()
     session.append(owner, b"x")
-    session.check(owner, digest_of(b"x"))
+    session.verify(owner, digest_of(b"x"))
     assert not session.is_idle, "it would be met again by its file, as another session"
     with pytest.raises(UploadInvalid):
         session.fetch()
     session.reopen()
     session.path.unlink()
     with pytest.raises(UploadUnknown):
-        session.check(session.fetch(), digest_of(b"x"))
+        session.verify(session.fetch(), digest_of(b"x"))
