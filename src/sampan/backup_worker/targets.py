@@ -139,7 +139,10 @@ def _make_ambiguous_error(text: str, container_target: SavedTarget | None) -> In
     name, _, file = text.partition(":")
     hint = f"for the path from the root of the volume, write {name}:{file.lstrip('/')}"
     if container_target and container_target.tree.volume:
-        hint += f"; for the path in the container, {container_target.tree.volume}:{'/'.join(container_target.parts)}"
+        hint += (
+            "; for the path in the container, "
+            f"{container_target.tree.volume}:{'/'.join(container_target.parts)}"
+        )
     elif container_target:
         hint += f"; for the path in the container, {container_target.narrow().path}"
     return InvalidArgument(f"{text} is a path both in a volume and in a container", hint=hint)

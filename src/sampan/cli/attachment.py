@@ -116,7 +116,7 @@ class AttachSession:
         self._stream.shutdown_write()
 
     def _make_detach_keys(self) -> DetachKeys | None:
-        """Return the detach key filter, or None unless both the container and stdin are terminals."""
+        """Return the detach key filter if both container and stdin are terminals, else None."""
         if not (self._tty and sys.stdin.isatty()):
             return None
         from sampan.cli.terminal import DEFAULT_DETACH_KEYS, DetachKeys, parse_detach_keys

@@ -179,7 +179,8 @@ context update | contexts.subcommands:UPDATE | context - | Update a context
 context use | contexts.subcommands:USE | context - | Set the current context
 plugin ls | system.plugins:LS | - | List plugins
 system prune | prune:SYSTEM | - | Remove unused data
-config create | swarmfiles.subcommands:CONFIG_CREATE | - files - | Create a config from a file or STDIN
+config create | swarmfiles.subcommands:CONFIG_CREATE | - files - | \
+    Create a config from a file or STDIN
 config inspect | swarmfiles.subcommands:CONFIG_INSPECT | config | \
     Display detailed information on one or more configs
 config ls | swarmfiles.subcommands:CONFIG_LS | - | List configs
@@ -214,7 +215,8 @@ service ps | services.ps:PS | service | List the tasks of one or more services
 service rebalance | services.subcommands:REBALANCE | service | \
     Redistribute service tasks evenly across the nodes
 service rm | services.subcommands:RM | service | Remove one or more services
-service rollback | services.subcommands:ROLLBACK | service - | Revert changes to a service's configuration
+service rollback | services.subcommands:ROLLBACK | service - | \
+    Revert changes to a service's configuration
 service scale | services.subcommands:SCALE | service= | Scale one or multiple replicated services
 service update | services.subcommands:UPDATE | service - | Update a service
 stack config | stacks.files:CONFIG | - | \

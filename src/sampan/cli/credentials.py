@@ -152,7 +152,8 @@ def _read_env_auths(config: ConfigFile) -> dict[str, Auth]:
     except (NotJson, LookupError, TypeError, AttributeError):  # messages may contain passwords
         config.auth_variable = ""  # warn only once
         sys.stderr.write(
-            f"Failed to create credential store from DOCKER_AUTH_CONFIG: {_AUTH_CONFIG_FORMAT_HINT}\n"
+            "Failed to create credential store from DOCKER_AUTH_CONFIG: "
+            f"{_AUTH_CONFIG_FORMAT_HINT}\n"
         )
         return {}
 

@@ -171,7 +171,8 @@ def _report_failure(command_name: str, command: Command, error: SampanError) -> 
         return error.status
     if command.failure_status == FLAG_ERROR_STATUS:
         sys.stderr.write(
-            f"{PROGRAM}: {error.message}\n\nRun '{PROGRAM} {command_name} --help' for more information\n"
+            f"{PROGRAM}: {error.message}\n\n"
+            f"Run '{PROGRAM} {command_name} --help' for more information\n"
         )
     else:
         sys.stderr.write(error.message + "\n")

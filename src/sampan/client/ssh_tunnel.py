@@ -20,7 +20,10 @@ from sampan.client.exchange import Response, SocketStream
 
 _HOST_MARKER = "engine at "
 _INSPECT_ARGS = "context inspect --format '{{.Endpoints.docker.Host}}' 2>/dev/null"
-_FIND_HOST_SCRIPT = f"$(if command -v sampan >/dev/null 2>&1; then sampan {_INSPECT_ARGS}; else docker {_INSPECT_ARGS}; fi)"
+_FIND_HOST_SCRIPT = (
+    f"$(if command -v sampan >/dev/null 2>&1; then sampan {_INSPECT_ARGS}; "
+    f"else docker {_INSPECT_ARGS}; fi)"
+)
 _PING_REQUEST = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n"
 _CLEANUP_SCRIPT = 'read -r _; ssh -F /dev/null -S "$1/control" -O exit engine; rm -rf -- "$1"'
 _SPARE_CONNECTIONS = 4  # as many as Compose uses at once to inspect a project

@@ -64,24 +64,7 @@ async def make_builds(
     """
     storage = core.storage
     workers = core.workers
-    limit = core.config.builder.max_parallelism
-    is_cgroup_v2 = mechanisms.layout.docker_version == "2"
-    cgroupns = core.config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
-    executor = BuildExecutor(
-        networks=mechanisms.network,
-        find_process=make_pid_lookup(core.containers),
-        runtimes=mechanisms.runtimes,
-        host_limits=mechanisms.facts,
-        layout=mechanisms.layout,
-        programs=mechanisms.programs,
-        workers=workers,
-        root=core.instance.exec_root / "build",
-        get_cgroup_path=core.paths.step_cgroup,
-        private_cgroupns=cgroupns == "private",
-        userns=mechanisms.remapping.userns,
-        tasks=mechanisms.tasks,
-        slots=StepSlots(limit) if limit else StepSlots(2 * (os.cpu_count() or 1), _MAX_SLOT_HOLD_S),
-    )
+    executor = _make_executor(core, mechanisms)
     cache_mounts = CacheMounts(core.instance.data_root / "cache-mounts", workers)
     copies = ContextCopies(core.instance.data_root / "contexts", workers)
     cache = BuildCache(storage.open_documents("buildcache"), storage.images, workers)
@@ -119,6 +102,28 @@ async def make_builds(
             history=history,
             extra_methods=extra_methods,
         ),
+    )
+
+
+def _make_executor(core: Core, mechanisms: Mechanisms) -> BuildExecutor:
+    """Create the executor of build steps, with the configured parallelism limit."""
+    limit = core.config.builder.max_parallelism
+    is_cgroup_v2 = mechanisms.layout.docker_version == "2"
+    cgroupns = core.config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
+    return BuildExecutor(
+        networks=mechanisms.network,
+        find_process=make_pid_lookup(core.containers),
+        runtimes=mechanisms.runtimes,
+        host_limits=mechanisms.facts,
+        layout=mechanisms.layout,
+        programs=mechanisms.programs,
+        workers=core.workers,
+        root=core.instance.exec_root / "build",
+        get_cgroup_path=core.paths.step_cgroup,
+        private_cgroupns=cgroupns == "private",
+        userns=mechanisms.remapping.userns,
+        tasks=mechanisms.tasks,
+        slots=StepSlots(limit) if limit else StepSlots(2 * (os.cpu_count() or 1), _MAX_SLOT_HOLD_S),
     )
 
 

@@ -16,7 +16,7 @@ from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring, make_registry_settings
 from sampan.daemon.internet.domains import DomainWiring
 from sampan.daemon.internet.firewall import register_firewall_adviser
-from sampan.daemon.jobs import start_jobs
+from sampan.daemon.jobs import JobAccess, start_jobs
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_backend import LazySwarm
 from sampan.daemon.updates.auto_updates import UpdateWiring
@@ -115,14 +115,8 @@ async def make_lazy_components(
     recorder = _start_recorder(core, mechanisms, containers, coverage)
     _watch_swarm(core, swarm, recorder.recorder)
     networks = _make_networks(core, mechanisms, swarm)
-    definitions = DefinitionService(
-        containers=containers.definitions,
-        volumes=mechanisms.volumes,
-        networks=networks,
-        jobs=stored_jobs,
-        create_job=jobs.restore,
-        logins=core.config.config_file.with_name("config.json"),
-        updates=updates,
+    definitions = _make_definitions(
+        core, mechanisms, containers, networks, stored_jobs=stored_jobs, jobs=jobs, updates=updates
     )
     routes = [
         *make_backup_routes(backups, coverage, pauses),
@@ -150,6 +144,27 @@ async def make_lazy_components(
         *make_unsupported_routes(),
     ]
     return LazyComponents(images, registries, backups, updates, domains, recorder, routes)
+
+
+def _make_definitions(
+    core: Core,
+    mechanisms: Mechanisms,
+    containers: ContainerWiring,
+    networks: LocalNetworks,
+    *,
+    stored_jobs: JobStore,
+    jobs: JobAccess,
+    updates: UpdateWiring,
+) -> DefinitionService:
+    return DefinitionService(
+        containers=containers.definitions,
+        volumes=mechanisms.volumes,
+        networks=networks,
+        jobs=stored_jobs,
+        create_job=jobs.restore,
+        logins=core.config.config_file.with_name("config.json"),
+        updates=updates,
+    )
 
 
 def _make_cluster_routes(

@@ -109,7 +109,8 @@ def _load_key_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
         )
     except (OSError, ValueError) as error:
         raise UnusableTls(
-            f'could not load X509 key pair (cert: "{certificate}", key: "{key}"): {_format_error(error)}'
+            f'could not load X509 key pair (cert: "{certificate}", key: "{key}"): '
+            f"{_format_error(error)}"
         ) from error
 
 

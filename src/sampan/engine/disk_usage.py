@@ -3,8 +3,8 @@
     images        unpacked layers and stored blobs, each once however many images share it
     containers    their writable layers (images' sizes in `docker images` are apparent sizes)
     volumes       their content and snapshots
-    build cache   results of steps, which may be layers of images too (see builds/cache_usage.py), and
-                  directories of cache mounts
+    build cache   results of steps, which may be layers of images too (see builds/cache_usage.py),
+                  and directories of cache mounts
 
 The trash is excluded from all of these; `measure_trash` reports it by kind. An image that a job or
 a rollback needs counts as having a container, since no prune reclaims it.

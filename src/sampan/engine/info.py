@@ -198,11 +198,7 @@ class SystemInfo(Collaborator, kw_only=True):
                 *_list_storage_driver_status(properties),
                 ("Trash", self.describe_trash()),
             ],
-            Plugins=PluginsInfo(
-                Volume=list(properties.volume_drivers),
-                Network=["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
-                Log=list(properties.log_drivers),
-            ),
+            Plugins=_list_plugins(properties),
             OomKillDisable=properties.cgroup_version == "1" and properties.cgroup_driver != "none",
             IPv4Forwarding=read_privileges().is_rootless or _is_ipv4_forwarding_on(),
             Debug=properties.debug,
@@ -242,12 +238,23 @@ class SystemInfo(Collaborator, kw_only=True):
             FirewallBackend=FirewallInfo(Driver="nftables"),
             Warnings=list(properties.warnings) or None,
         )
-        unsupported = {
-            name: False
-            for name, key in _LIMIT_FIELDS.items()
-            if key in properties.unsupported_limits
-        }
-        return msgspec.structs.replace(info, **unsupported)
+        return _clear_unsupported_limits(info, properties)
+
+
+def _clear_unsupported_limits(info: Info, properties: EngineProperties) -> Info:
+    """Return `info` with False in the field of each resource limit that is unsupported."""
+    unsupported = {
+        name: False for name, key in _LIMIT_FIELDS.items() if key in properties.unsupported_limits
+    }
+    return msgspec.structs.replace(info, **unsupported)
+
+
+def _list_plugins(properties: EngineProperties) -> PluginsInfo:
+    return PluginsInfo(
+        Volume=list(properties.volume_drivers),
+        Network=["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
+        Log=list(properties.log_drivers),
+    )
 
 
 def _list_runtimes(properties: EngineProperties) -> dict[str, RuntimeInfo]:

@@ -67,7 +67,7 @@ class DelegatingResource(AbstractResource):
 
 
 class DeferredRoutes(DelegatingResource):
-    """Routes that are added while the hub is already serving; requests wait until `open` is called."""
+    """Routes added while the hub is already serving; requests wait until `open` is called."""
 
     def __init__(self) -> None:
         self.routes = web.UrlDispatcher()

@@ -44,7 +44,7 @@ async def watch_stalls(server: web.Server) -> None:
 async def _disconnect_stalled(
     server: web.Server, progress: dict[object, tuple[int, float]]
 ) -> None:
-    """Disconnect stalled clients, and update each byte count and last-progress time in `progress`."""
+    """Disconnect stalled clients; update each byte count and last-progress time in `progress`."""
     previous = progress.copy()
     now = time.monotonic()
     progress.clear()

@@ -80,21 +80,22 @@ def check_options(options: Mapping[str, str]) -> None:
             raise InvalidArgument(f"must specify a positive integer for log opt '{name}': {text}")
     if _DATETIME_FORMAT_OPTION in options and _MULTILINE_OPTION in options:
         raise InvalidArgument(
-            f"you cannot configure log opt '{_DATETIME_FORMAT_OPTION}' and '{_MULTILINE_OPTION}' at the same time"
+            f"you cannot configure log opt '{_DATETIME_FORMAT_OPTION}' "
+            f"and '{_MULTILINE_OPTION}' at the same time"
         )
     if log_format := options.get("awslogs-format"):
         if log_format != _EMF:
             raise InvalidArgument(f"unsupported log format '{log_format}'")
         if _DATETIME_FORMAT_OPTION in options or _MULTILINE_OPTION in options:
             raise InvalidArgument(
-                f"you cannot configure log opt '{_DATETIME_FORMAT_OPTION}' or '{_MULTILINE_OPTION}' "
-                f"when log opt 'awslogs-format' is set to '{_EMF}'"
+                f"you cannot configure log opt '{_DATETIME_FORMAT_OPTION}' "
+                f"or '{_MULTILINE_OPTION}' when log opt 'awslogs-format' is set to '{_EMF}'"
             )
     tags.compile_pattern(_make_pattern(options))
     if options.get(_CREDENTIALS_OPTION):
         raise InvalidArgument(
-            f"log opt '{_CREDENTIALS_OPTION}' isn't supported: give the daemon keys in its environment "
-            "or in ~/.aws/credentials"
+            f"log opt '{_CREDENTIALS_OPTION}' isn't supported: "
+            "give the daemon keys in its environment or in ~/.aws/credentials"
         )
 
 

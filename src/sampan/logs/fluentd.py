@@ -96,7 +96,8 @@ def _read_reconnect_interval_s(options: Mapping[str, str]) -> float:
     if interval_s and not 0.1 <= interval_s <= 10:
         formatted = format_duration(int(interval_s * 1e9))
         raise InvalidArgument(
-            f'invalid value for {_RECONNECT_OPTION}: value ("{formatted}") must be between 100ms and 10s'
+            f'invalid value for {_RECONNECT_OPTION}: value ("{formatted}") '
+            "must be between 100ms and 10s"
         )
     return interval_s
 

@@ -1,8 +1,9 @@
 """Read, tail and follow a json-file log.
 
 `read_log` blocks, so run it in a worker thread. It reads only what `tail` or `since_ns` require.
-`follow_log` continues across rotations without loss or duplication (follower_links.py), until `stop` is
-done and the file is drained. As in Docker, `tail` is applied before the stream and time filters.
+`follow_log` continues across rotations without loss or duplication (follower_links.py), until
+`stop` is done and the file is drained. As in Docker, `tail` is applied before the stream and time
+filters.
 """
 
 import asyncio

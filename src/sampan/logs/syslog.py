@@ -118,7 +118,8 @@ class SyslogDestination(SocketDestination):
             )
             header = f"<{priority}>1 {timestamp.replace('+00:00', 'Z')} {host} {tag} {pid} {tag} - "
         else:
-            header = f"<{priority}>{local_time:%b %e %H:%M:%S} {f'{host} ' if log_format else ''}{tag}[{pid}]: "
+            host_field = f"{host} " if log_format else ""
+            header = f"<{priority}>{local_time:%b %e %H:%M:%S} {host_field}{tag}[{pid}]: "
         message = header.encode() + line.data + b"\n"
         uses_octet_counting = self.settings["network"] == "tcp+tls" and log_format.startswith(
             "rfc5424"

@@ -212,19 +212,7 @@ class SandboxController:
             raise Denied(
                 f"endpoint with name {container_name} already exists in network {network.name}"
             )
-        endpoint = SandboxEndpoint(
-            id=random_id(),
-            network_id=network.id,
-            network_name=network.name,
-            aliases=request.aliases,
-            dns_names=endpoints.list_dns_names(
-                network, container_id, container_name, request.aliases, request.hostname
-            ),
-            links=request.links,
-            gw_priority=request.gw_priority,
-            container_name=container_name,
-            driver=network.driver,
-        )
+        endpoint = _make_endpoint(network, container_id, container_name, request)
         attached = list(netns.endpoints.values())
         on_planned = (
             partial(self._pending.record, container_id) if record_pending else lambda _: None
@@ -377,7 +365,7 @@ class SandboxController:
         return self._publisher.publish(container_id, target, requests, self._get_host_ip(netns))
 
     def _get_host_ip(self, netns: Sandbox) -> str:
-        """Return the default host IP for published ports, from the gateway network or the daemon."""
+        """Return the default host IP for published ports, from the gateway network or daemon."""
         gateway_endpoint = endpoints.find_gateway_endpoint(netns.endpoints.values())
         options = self._table.get(gateway_endpoint.network_id).options if gateway_endpoint else {}
         return options.get(OPTION_HOST_IP) or self._settings.host_ip
@@ -469,3 +457,22 @@ class SandboxController:
             if path.name not in self._sandboxes:
                 log.info(fields("sandbox.stray_dropped", container=path.name))
                 namespaces.remove_netns(path)
+
+
+def _make_endpoint(
+    network: LocalNetwork, container_id: str, container_name: str, request: EndpointRequest
+) -> SandboxEndpoint:
+    """Return a new endpoint with its names, before it has an interface or addresses."""
+    return SandboxEndpoint(
+        id=random_id(),
+        network_id=network.id,
+        network_name=network.name,
+        aliases=request.aliases,
+        dns_names=endpoints.list_dns_names(
+            network, container_id, container_name, request.aliases, request.hostname
+        ),
+        links=request.links,
+        gw_priority=request.gw_priority,
+        container_name=container_name,
+        driver=network.driver,
+    )

@@ -36,7 +36,8 @@ from sampan.wire.recorder.records import (
 log = logging.getLogger(__name__)
 
 _ADVISER_TIMEOUT_S = 3.0  # timeout for other components, which may block on an external disk
-_SELECT_POINTS = """SELECT name, ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(cpu) / sum(count) / 100.0,
+_SELECT_POINTS = """\
+SELECT name, ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(cpu) / sum(count) / 100.0,
     max(cpu_peak) / 100.0, sum(memory) / sum(count) * 1024, max(memory_peak) * 1024,
     max(memory_limit) * 1024, sum(received) / sum(count), sum(sent) / sum(count)
     FROM samples JOIN subjects ON id = subject WHERE step = ?2

@@ -14,7 +14,8 @@ _HOUR_S = 3600
 _SELECT_POINTS = """SELECT ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(count), sum(errors),
     1.0 * sum(milliseconds) / sum(count) FROM requests
     WHERE step = ?2 AND slot BETWEEN ?1 / ?2 AND ?4 / ?2 AND domain = ?5 GROUP BY time"""
-_SELECT_TOTALS = """SELECT sum(count), sum(errors), 1.0 * sum(milliseconds) / sum(count) FROM requests
+_SELECT_TOTALS = """\
+SELECT sum(count), sum(errors), 1.0 * sum(milliseconds) / sum(count) FROM requests
     WHERE step = 60 AND slot >= ? AND slot < ? AND domain = ?"""
 
 

@@ -50,7 +50,8 @@ async def read_pages(
     while url:
         if url in seen or len(seen) == MAX_PAGES:
             raise DataLoss(
-                f"the list at {repository.build_url(path)} is still incomplete after {len(seen)} pages"
+                f"the list at {repository.build_url(path)} is still incomplete "
+                f"after {len(seen)} pages"
             )
         seen.add(url)
         page = cached_pages.get(url) if cached_pages else None

@@ -109,7 +109,7 @@ class _Transport(asyncio.Transport):
         self._closing = False
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Queue data, pausing the protocol above HIGH_WATER_BYTES. Data is dropped after `close`."""
+        """Queue data, pausing the protocol above HIGH_WATER_BYTES; drop data after `close`."""
         if self._closing or not data:
             return
         self._queued_bytes += len(data)

@@ -35,7 +35,8 @@ class NoSubordinateIds(NotFound):
     def __init__(self, file: Path, user: str) -> None:
         super().__init__(
             f"userns-remap: {file} has no range for the user {user}",
-            hint=f"add a line like {user}:{FIRST_SUBORDINATE_ID}:{DEFAULT_RANGE_SIZE}, or specify a range directly: "
+            hint=f"add a line like {user}:{FIRST_SUBORDINATE_ID}:{DEFAULT_RANGE_SIZE}, "
+            "or specify a range directly: "
             f"userns-remap={FIRST_SUBORDINATE_ID}-{FIRST_SUBORDINATE_ID + DEFAULT_RANGE_SIZE - 1}",
         )
 

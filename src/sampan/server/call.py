@@ -126,7 +126,8 @@ class EngineCall(Struct, frozen=True):
             return b""
         if (content_type or "").partition(";")[0].strip().lower() != JSON:
             raise InvalidArgument(
-                f"unsupported Content-Type header ({content_type or ''}): must be 'application/json'"
+                f"unsupported Content-Type header ({content_type or ''}): "
+                "must be 'application/json'"
             )
         try:
             return (await request.read()).strip()

@@ -14,7 +14,7 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 async def run_until_first(*awaitables: Awaitable[object]) -> int:
-    """Run until the first one finishes, cancel the others, and return its index or raise its error."""
+    """Run until one finishes, cancel the rest, and return its index or raise its error."""
     tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -316,7 +316,8 @@ class ReverseMigration:
             new_name = f"{name}-{docker_id[:12]}"
             self._docker.post(f"/containers/{docker_id}/rename", [("name", new_name)])
             self._report.print_line(
-                f"{name}: replaced since the migration; Docker's old container is now named {new_name}"
+                f"{name}: replaced since the migration; "
+                f"Docker's old container is now named {new_name}"
             )
         else:
             self._report.print_line(

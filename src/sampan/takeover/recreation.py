@@ -209,7 +209,7 @@ class ObjectRecreator:
         self._copy_container_files(container, self._container_ids[container["Id"]])
 
     def _define(self, container: Json) -> ContainerDefinition:
-        """Return the container's definition, without the settings that it inherits from its image."""
+        """Return the container's definition, without the settings inherited from its image."""
         inspected = codec.convert(container, InspectedContainer)
         image = self._client.get(
             f"/images/{self._image_ids.get(inspected.Image, inspected.Image)}/json"

@@ -101,7 +101,8 @@ class LocationSnapshots:
                 if is_limited and (
                     size_bytes > MAX_AUTO_SNAPSHOT_BYTES or count > MAX_AUTO_SNAPSHOT_FILES
                 ):
-                    limits = f"{format_human_size(MAX_AUTO_SNAPSHOT_BYTES)} or {MAX_AUTO_SNAPSHOT_FILES:,} files"
+                    size_limit = format_human_size(MAX_AUTO_SNAPSHOT_BYTES)
+                    limits = f"{size_limit} or {MAX_AUTO_SNAPSHOT_FILES:,} files"
                     return SnapshotObstacle(f"it has over {limits}")
         if shutil.disk_usage(volumes_root).free <= 2 * size_bytes:  # restoring needs space too
             return SnapshotObstacle(
@@ -110,7 +111,7 @@ class LocationSnapshots:
         return None
 
     def check_not_replaced(self) -> None:
-        """Raise LocationReplaced if a symlink has appeared in the path, or OSError if it is gone."""
+        """Raise LocationReplaced if a symlink appeared in the path, or OSError if it is gone."""
         with self._open():
             return
 

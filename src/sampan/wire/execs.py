@@ -1,4 +1,7 @@
-"""Exec on the wire (Engine API v1.51: POST /containers/{id}/exec, /exec/{id}/start, /exec/{id}/json)."""
+"""Exec on the wire.
+
+Engine API v1.51: POST /containers/{id}/exec, /exec/{id}/start, /exec/{id}/json.
+"""
 
 from sampan.wire.codec import Count, Wire
 

@@ -37,7 +37,8 @@ MAX_API_VERSION = ApiVersion(1, 57)
 class VersionTooOld(InvalidArgument):
     def __init__(self, version: str) -> None:
         super().__init__(
-            f"client version {version} is too old. Minimum supported API version is {MIN_API_VERSION}, "
+            f"client version {version} is too old. "
+            f"Minimum supported API version is {MIN_API_VERSION}, "
             "please upgrade your client to a newer version"
         )
 
@@ -45,7 +46,8 @@ class VersionTooOld(InvalidArgument):
 class VersionTooNew(InvalidArgument):
     def __init__(self, version: str) -> None:
         super().__init__(
-            f"client version {version} is too new. Maximum supported API version is {MAX_API_VERSION}"
+            f"client version {version} is too new. "
+            f"Maximum supported API version is {MAX_API_VERSION}"
         )
 
 

@@ -66,8 +66,8 @@ def check_memory(client: Client, containers: Sequence[ContainerDefinition]) -> N
     spare_bytes = max(_measure_spare_memory(), 0)
     if needed_bytes > spare_bytes:
         raise NoMemoryForCopies(
-            f"the copies need {format_human_size(needed_bytes)} of memory, and the machine can spare "
-            f"{format_human_size(spare_bytes)}"
+            f"the copies need {format_human_size(needed_bytes)} of memory, and the machine "
+            f"can spare {format_human_size(spare_bytes)}"
         )
 
 

@@ -402,7 +402,8 @@ class FileRestorer:
             if self._request.replace and not has_slash and not os.path.lexists(target):
                 raise Conflict(
                     f"{requested} has other content: --replace could mean {requested} or {target}",
-                    hint=f"to replace {requested}, move it away first; for {target}, use --as {requested}/",
+                    hint=f"to replace {requested}, move it away first; "
+                    f"for {target}, use --as {requested}/",
                 )
         tree = replace(part, path=str(target), volume="", engine_file="")
         self._restore_tree(tree, part, str(target))

@@ -54,8 +54,8 @@ def _warn_about_long_pause(tree: SavedTree, busy_bytes: int, directory: Path) ->
     if busy_bytes >= spare_bytes and not can_reflink(tree, directory):
         send(
             warning=f"Warning: the changes of {tree.title} would be read during its pause, which "
-            f"is then longer: a copy needs {format_human_size(busy_bytes)}, and the data root can spare "
-            f"{format_human_size(spare_bytes)}"
+            f"is then longer: a copy needs {format_human_size(busy_bytes)}, and the data root "
+            f"can spare {format_human_size(spare_bytes)}"
         )
 
 

@@ -340,7 +340,8 @@ class BackupWriter:
         created = datetime.now().astimezone().isoformat()
         name = self._restic.save_stream(INDEX_FILE, [encode_index(index)], tags).snapshot
         title = f"Backup {name} (incomplete)" if problems else f"Backup {name}"
-        counts = f"{_format_count(volumes, 'volume')}, {_format_count(len(self._containers), 'container')}"
+        container_count = _format_count(len(self._containers), "container")
+        counts = f"{_format_count(volumes, 'volume')}, {container_count}"
         send(text=f"{title}: {counts}, {format_human_size(size_bytes)} of files")
         return ResticSnapshot(name, name, created, self._restic.host, tags)
 

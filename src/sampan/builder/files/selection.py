@@ -90,7 +90,7 @@ class SelectedSource(Struct, frozen=True):
                 pending.append((path, entry))
 
     def _list_entries(self, skipped: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
-        """Yield the non-excluded entries with relative paths, not entering `skipped` directories."""
+        """Yield non-excluded entries with relative paths, not entering `skipped` directories."""
         if not self.is_merged:
             if not self._is_excluded(self.name):
                 yield "", self.entry
@@ -112,7 +112,7 @@ class SelectedSource(Struct, frozen=True):
                 yield path, entry
 
     def _list_parents(self) -> Iterator[tuple[str, TarEntry]]:
-        """Yield the parent directories that --parents keeps; a link among them becomes a directory."""
+        """Yield the parent directories that --parents keeps; symlinks become directories."""
         depth = len(self.above) - 1
         for index, path in enumerate(self.above[:-1]):
             directory = "/".join(self.path.split("/")[: index - depth])

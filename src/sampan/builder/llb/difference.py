@@ -110,7 +110,7 @@ class TreeDifference:
         return not stat.S_ISREG(new_stat.st_mode) or filecmp.cmp(old, new, shallow=False)
 
     def _make_directories(self, path: str, target: str) -> None:
-        """Make the directories above `path`, and `path` if it is one, as the upper tree has them."""
+        """Make the directories above `path`, and `path` if it is one, as in the upper tree."""
         file_stat = self._changes[path]
         full_path = (
             f"{path}/" if file_stat is not None and stat.S_ISDIR(file_stat.st_mode) else path

@@ -128,7 +128,8 @@ def migrate_from_docker(context: Context, flags: Flags) -> int:
     if "sampan" not in sampan_client.get("/version")["Version"]:
         raise Exit(
             1,
-            f"{sampan_client.endpoint.address} is not a Sampan engine: specify Sampan's address with -H",
+            f"{sampan_client.endpoint.address} is not a Sampan engine: "
+            "specify Sampan's address with -H",
         )
     journal = _open_journal(sampan_client, flags.get_text("data-root"))
     progress = CopyProgress(context)
@@ -234,25 +235,29 @@ def _prepare_migration(
         raise Exit(
             1, f"{failed} of the images and volumes couldn't be copied: Docker still runs as before"
         )
-    running = [
-        container["Name"][1:]
-        for container in inventory.running
-        if not explain_unmovable_container(container)
-    ]
     progress.end()
-    names = ", ".join(running) or "none"
-    switch_question = (
-        f"This will stop Docker's running containers ({names}), disable dockerd,\n"
-        "and start them on Sampan. They are unavailable until then. If you answer no,\n"
-        "Docker keeps running, and you can run this command again later."
-    )
-    if not _confirm(context, flags, switch_question):
+    if not _confirm(context, flags, _format_switch_question(inventory)):
         return False
     if settings.text:
         migration.journal.data.settings = {SAMPAN_SETTINGS_PATH: settings.text}
         migration.journal.save()
     write_settings(settings, Path(SAMPAN_SETTINGS_PATH))
     return True
+
+
+def _format_switch_question(inventory: Inventory) -> str:
+    """Return the confirmation prompt for the switch, naming the containers that it stops."""
+    running = [
+        container["Name"][1:]
+        for container in inventory.running
+        if not explain_unmovable_container(container)
+    ]
+    names = ", ".join(running) or "none"
+    return (
+        f"This will stop Docker's running containers ({names}), disable dockerd,\n"
+        "and start them on Sampan. They are unavailable until then. If you answer no,\n"
+        "Docker keeps running, and you can run this command again later."
+    )
 
 
 def format_migration_plan(

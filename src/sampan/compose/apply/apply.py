@@ -11,8 +11,13 @@ from contextlib import suppress
 from functools import partial
 
 from sampan.compose.api import EngineApi, Json, ignore_not_found
-from sampan.compose.apply.batch import CreateStartPair, follow_batch, plan_batch
-from sampan.compose.apply.conditions import HEALTHY, ConditionWaiter, requires_wait
+from sampan.compose.apply.batch import CreateStartPair, follow_batch, make_batch_entry, plan_batch
+from sampan.compose.apply.conditions import (
+    HEALTHY,
+    ConditionWaiter,
+    await_started_dependencies,
+    requires_wait,
+)
 from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.apply.hooks import HookOutputHandler, run_hooks, stop_with_hooks
 from sampan.compose.apply.injection import inject_files
@@ -22,15 +27,21 @@ from sampan.compose.apply.progress import (
     Progress,
     StepReporter,
     format_container_subject,
+    report_container_step,
     report_step,
 )
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
-from sampan.compose.apply.resources import make_network_body, make_volume_body
+from sampan.compose.apply.resources import (
+    list_inherited_volumes,
+    make_network_body,
+    make_volume_body,
+    read_endpoint,
+)
 from sampan.compose.apply.rolling import (
     await_ready,
     join_failures,
     make_stage_callbacks,
-    record_change,
+    record_actions,
     replace_container,
 )
 from sampan.compose.apply.translate import (
@@ -40,13 +51,18 @@ from sampan.compose.apply.translate import (
     make_create_body,
 )
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import is_updated_by_engine, read_snapshot_setting
-from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
+from sampan.compose.model.updates import is_updated_by_engine
+from sampan.compose.plan.actions import (
+    STARTING_ACTIONS,
+    ActionKind,
+    PlanAction,
+    ProjectPlan,
+    Subject,
+    find_outdated_ids,
+)
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.errors import SampanError
 from sampan.lib.records import LightRecord, replace
-
-STARTING_ACTIONS = frozenset({ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART})
 
 
 class ApplyOptions(LightRecord, frozen=True, kw_only=True):
@@ -99,33 +115,12 @@ class PlanExecutor:
 
     def run(self, plan: ProjectPlan) -> None:
         """Execute and record the plan. After a failure, restart suspended containers and raise."""
-        self._outdated_ids = frozenset(
-            action.container.id
-            for action in plan.actions
-            if action.container is not None
-            and action.kind in {ActionKind.RECREATE, ActionKind.REMOVE}
-        )
+        self._outdated_ids = find_outdated_ids(plan)
         actions = (
             self._try_batch_start(plan) if self.options.parallel == UNLIMITED else plan.actions
         )
         steps = [self._make_step(action) for action in actions]
-        kinds = {ActionKind.RECREATE, ActionKind.REPLACE}
-        service_by_id = {
-            action.container.id: action.key
-            for action in actions
-            if action.container and action.kind in kinds
-        }
-        snapshot_ids = [
-            container_id
-            for container_id, key in service_by_id.items()
-            if read_snapshot_setting(self.project, key) == "true"
-        ]
-        is_rolling = any(action.kind is ActionKind.REPLACE for action in actions)
-        name = self.project.name
-        command = self.options.command
-        with record_change(
-            self._api, name, command, [*service_by_id], snapshot_ids, is_rolling=is_rolling
-        ):
+        with record_actions(self._api, self.project, self.options.command, actions):
             try:
                 run_steps(self._add_waits(plan, steps), self.options.parallel)
             except KeyboardInterrupt:
@@ -139,7 +134,9 @@ class PlanExecutor:
                 raise
             if self._failed_updates:
                 raise join_failures(self._failed_updates)
-            self._await_started_dependencies(plan)
+            started = {action.key for action in plan.actions if action.kind in STARTING_ACTIONS}
+            members = self.containers.group_by_service()
+            await_started_dependencies(self._waiter, self.project, started, members)
 
     def prepare_for_engine(self, plan: ProjectPlan) -> None:
         """Run the steps that affect no running container; the engine performs the rest."""
@@ -164,23 +161,6 @@ class PlanExecutor:
         for container in reversed(self._suspended.copy()):
             with suppress(SampanError):  # the step reports it; the plan's error is raised
                 self._resume(container)
-
-    def _await_started_dependencies(self, plan: ProjectPlan) -> None:
-        """Wait for the newly started dependencies of services that kept running."""
-        started = {action.key for action in plan.actions if action.kind in STARTING_ACTIONS}
-        members = self.containers.group_by_service()
-        checks = []
-        for name, service in self.project.services.items():
-            dependencies = {
-                dependency_name: dependency
-                for dependency_name, dependency in service.depends_on.items()
-                if dependency_name in started and requires_wait(dependency)
-            }
-            if dependencies and name in members and name not in started:
-                checks.append(
-                    partial(self._waiter.wait_for_dependencies, name, dependencies, members)
-                )
-        gather(checks)
 
     def await_new_containers(self, *, rolling: bool) -> None:
         """Wait for containers of rolling-update services that were started, not replaced."""
@@ -216,14 +196,9 @@ class PlanExecutor:
         return ()
 
     def _make_batch_entry(self, pair: CreateStartPair) -> Json:
-        """Build one container's entry in the request that creates and starts several."""
         service = self.project.services[pair.create.key]
-        return {
-            "Name": pair.create.name,
-            "Platform": choose_platform(self.project, service),
-            "After": sorted(pair.after),
-            "Config": self.make_create_request(service, pair.create, None),
-        }
+        config = self.make_create_request(service, pair.create, None)
+        return make_batch_entry(self.project, pair, config)
 
     def _make_step(self, action: PlanAction) -> ParallelStep:
         """Wrap a plan's action as a step that runs after the actions it depends on."""
@@ -294,7 +269,7 @@ class PlanExecutor:
             observed_network.containers | {container.id for container in members}
         ) - self._removed_ids
         endpoints = {
-            container_id: self._read_endpoint(container_id, action.name)
+            container_id: read_endpoint(self._api, container_id, action.name)
             for container_id in attached
         }
         for container_id in attached:
@@ -305,12 +280,6 @@ class PlanExecutor:
         for container_id, endpoint in endpoints.items():
             if container_id not in self._outdated_ids:
                 self._api.connect(action.name, container_id, endpoint)
-
-    def _read_endpoint(self, container: str, network: str) -> Json:
-        """Return the settings with which a container was connected to a network."""
-        endpoints = self._api.inspect_container(container)["NetworkSettings"]["Networks"]
-        keys = ("Aliases", "Links", "IPAMConfig", "DriverOpts", "GwPriority")
-        return {name: value for name, value in endpoints[network].items() if name in keys and value}
 
     def create_volume(self, action: PlanAction) -> None:
         volume = self.project.volumes[action.key]
@@ -328,9 +297,7 @@ class PlanExecutor:
     # Containers
 
     def create_container(self, action: PlanAction) -> None:
-        with report_step(
-            self._progress, format_container_subject(action.name), "Creating", "Created"
-        ):
+        with report_container_step(self._progress, action.name, "Creating", "Created"):
             self._create(action, action.name)
 
     def recreate_container(self, action: PlanAction) -> None:
@@ -341,9 +308,7 @@ class PlanExecutor:
             self.create_container(action)
             return
         hooks = () if old.id in self._stopped_ids else self.project.services[action.key].pre_stop
-        with report_step(
-            self._progress, format_container_subject(action.name), "Recreate", "Recreated"
-        ):
+        with report_container_step(self._progress, action.name, "Recreate", "Recreated"):
             new_id = self._create(action, f"{old.id[:12]}_{action.name}", replaced=old)
             try:
                 if old.is_running:  # hooks run first: they may fail, or need the sharers
@@ -441,44 +406,25 @@ class PlanExecutor:
         resolved = resolve_references(service, names or self.containers.map_ids())
         image = self.observed.images.get(get_service_image_name(self.project, service))
         image_volumes = image.volumes if image else frozenset()
+        volume_source = None if self.options.renew_volumes else replaced
         inputs = CreateInputs(
             number=action.number,
             name=action.name,
             config_hash=hash_resolved_service(resolved),
             image=image.id if image else "",
             image_volumes=image_volumes,
-            inherited=self._list_inherited(service, image_volumes, replaced),
+            inherited=list_inherited_volumes(self._api, service, image_volumes, volume_source),
             links=names or self.containers.map_names(),
             replaces=f"{service.name}-{action.number}" if replaced else "",
         )
         ids = {name: image.id for name, image in self.observed.images.items()}
         return make_create_body(self.project, pin_mounted_images(resolved, ids), inputs)
 
-    def _list_inherited(
-        self,
-        service: ComposeService,
-        image_volumes: frozenset[str],
-        replaced: ObservedContainer | None,
-    ) -> Sequence[Json]:
-        """Return the replaced container's volumes, so that anonymous ones carry over."""
-        anonymous = any(v.type == "volume" and not v.source for v in service.volumes)
-        if replaced is None or self.options.renew_volumes or not (anonymous or image_volumes):
-            return ()
-        mounts = self._api.inspect_container(replaced.id).get("Mounts") or ()
-        return [
-            {"Type": "volume", "Source": mount["Name"], "Target": mount["Destination"]}
-            | ({} if mount.get("RW", True) else {"ReadOnly": True})
-            for mount in mounts
-            if mount["Type"] == "volume"
-        ]
-
     def start_container(self, action: PlanAction) -> None:
         """Copy secrets and configs into the container, start it and run its post_start hooks."""
         service = self.project.services[action.key]
         container = self.containers.resolve_id(action.key, action.name)
-        with report_step(
-            self._progress, format_container_subject(action.name), "Starting", "Started"
-        ):
+        with report_container_step(self._progress, action.name, "Starting", "Started"):
             if container not in self._injected_ids:
                 inject_files(self._api, self.project, service, container)
             self._api.start_container(container)
@@ -509,9 +455,7 @@ class PlanExecutor:
         self._suspended.remove(container)
         service = self.project.get_all_services().get(container.service)
         hooks = service.post_start if service else ()
-        with report_step(
-            self._progress, format_container_subject(container.name), "Starting", "Started"
-        ):
+        with report_container_step(self._progress, container.name, "Starting", "Started"):
             self._api.start_container(container.id)
             self._started_services.add(container.service)
             run_hooks(self._api, container.service, container.id, hooks, self.on_hook_output)
@@ -524,9 +468,7 @@ class PlanExecutor:
         """Stop a container after its `pre_stop` hooks, and report the progress."""
         service = self.project.get_all_services().get(container.service)
         hooks = service.pre_stop if service else ()
-        with report_step(
-            self._progress, format_container_subject(container.name), "Stopping", "Stopped"
-        ):
+        with report_container_step(self._progress, container.name, "Stopping", "Stopped"):
             stop_with_hooks(self._api, container, hooks, self.options.stop_timeout_s)
             self._stopped_ids.add(container.id)
 
@@ -537,9 +479,7 @@ class PlanExecutor:
     def _remove(self, container: ObservedContainer) -> None:
         """Stop and remove a container, and forget it."""
         self._stop(container)
-        with report_step(
-            self._progress, format_container_subject(container.name), "Removing", "Removed"
-        ):
+        with report_container_step(self._progress, container.name, "Removing", "Removed"):
             self._api.remove_container(container.id, force=True)
         self._removed_ids.add(container.id)
         self.containers.drop(container.id)

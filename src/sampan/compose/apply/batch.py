@@ -14,6 +14,7 @@ from sampan.compose.apply.conditions import requires_wait
 from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.apply.injection import list_injected
 from sampan.compose.apply.progress import Progress, StepReporter, format_container_subject
+from sampan.compose.apply.translate import choose_platform
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
 from sampan.compose.plan.ordering import list_references
@@ -61,6 +62,16 @@ def _is_batchable(project: Project, service: ComposeService) -> bool:
         or any(requires_wait(dependency) for dependency in service.depends_on.values())
         or list_injected(project, service)
     )
+
+
+def make_batch_entry(project: Project, pair: CreateStartPair, config: Json) -> Json:
+    """Build one container's entry in the request that creates and starts several."""
+    return {
+        "Name": pair.create.name,
+        "Platform": choose_platform(project, project.services[pair.create.key]),
+        "After": sorted(pair.after),
+        "Config": config,
+    }
 
 
 def follow_batch(

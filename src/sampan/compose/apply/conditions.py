@@ -11,12 +11,15 @@ warning.
 """
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from sampan.compose.api import EngineApi, Json
+from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress, StepReporter, format_container_subject
 from sampan.compose.model.attributes import DependsOn
+from sampan.compose.model.model import Project
 from sampan.errors import Conflict, SampanError, Unavailable
 from sampan.lib.records import LightRecord
 
@@ -249,3 +252,22 @@ class ConditionWaiter:
             StepReporter(self._progress, format_container_subject(member.name)).warning(
                 "Skipped", text
             )
+
+
+def await_started_dependencies(
+    waiter: ConditionWaiter,
+    project: Project,
+    started: Collection[str],
+    members: Mapping[str, Sequence[AwaitedContainer]],
+) -> None:
+    """Wait for the newly started dependencies of services that kept running."""
+    checks = []
+    for name, service in project.services.items():
+        dependencies = {
+            dependency_name: dependency
+            for dependency_name, dependency in service.depends_on.items()
+            if dependency_name in started and requires_wait(dependency)
+        }
+        if dependencies and name in members and name not in started:
+            checks.append(partial(waiter.wait_for_dependencies, name, dependencies, members))
+    gather(checks)

@@ -5,7 +5,7 @@ command line decides how they are shown.
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from enum import StrEnum
 from typing import Protocol
 
@@ -76,6 +76,13 @@ def report_step(
         reporter.failed(error_text, error.message)
         raise
     reporter.done(done_text)
+
+
+def report_container_step(
+    progress: Progress, name: str, start_text: str, done_text: str
+) -> AbstractContextManager[None]:
+    """Return `report_step` with the container as its subject."""
+    return report_step(progress, format_container_subject(name), start_text, done_text)
 
 
 def format_container_subject(name: str) -> str:

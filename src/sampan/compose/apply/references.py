@@ -29,7 +29,8 @@ def resolve_references(
     def get_container_id(key: str, service_name: str) -> str:
         if not containers.get(service_name):
             raise NotFound(
-                f"cannot share {_SHARED_RESOURCE_NAMES[key]} with service {service_name}: container missing"
+                f"cannot share {_SHARED_RESOURCE_NAMES[key]} with service {service_name}: "
+                "container missing"
             )
         return containers[service_name][0]
 

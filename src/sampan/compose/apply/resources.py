@@ -1,9 +1,13 @@
-"""A project's networks and volumes as create requests."""
+"""A project's networks and volumes: create requests, and the settings that replacements inherit."""
 
+from collections.abc import Sequence
+
+from sampan.compose.api import EngineApi
 from sampan.compose.model.attributes import Json
 from sampan.compose.model.hashes import hash_network, hash_volume
 from sampan.compose.model.labels import NETWORK, VOLUME, make_resource_labels
-from sampan.compose.model.model import ComposeNetwork, ComposeVolume, Project
+from sampan.compose.model.model import ComposeNetwork, ComposeService, ComposeVolume, Project
+from sampan.compose.plan.observe import ObservedContainer
 
 
 def make_network_body(project: Project, key: str, network: ComposeNetwork) -> Json:
@@ -46,3 +50,29 @@ def make_volume_body(project: Project, key: str, volume: ComposeVolume) -> Json:
             project.name, VOLUME, key, hash_volume(volume), volume.labels
         ),
     }
+
+
+def read_endpoint(api: EngineApi, container: str, network: str) -> Json:
+    """Return the settings with which a container was connected to a network."""
+    endpoints = api.inspect_container(container)["NetworkSettings"]["Networks"]
+    keys = ("Aliases", "Links", "IPAMConfig", "DriverOpts", "GwPriority")
+    return {name: value for name, value in endpoints[network].items() if name in keys and value}
+
+
+def list_inherited_volumes(
+    api: EngineApi,
+    service: ComposeService,
+    image_volumes: frozenset[str],
+    replaced: ObservedContainer | None,
+) -> Sequence[Json]:
+    """Return the replaced container's volumes, so that anonymous ones carry over."""
+    anonymous = any(v.type == "volume" and not v.source for v in service.volumes)
+    if replaced is None or not (anonymous or image_volumes):
+        return ()
+    mounts = api.inspect_container(replaced.id).get("Mounts") or ()
+    return [
+        {"Type": "volume", "Source": mount["Name"], "Target": mount["Destination"]}
+        | ({} if mount.get("RW", True) else {"ReadOnly": True})
+        for mount in mounts
+        if mount["Type"] == "volume"
+    ]

@@ -5,7 +5,7 @@ needs the client: to copy secrets and configs, and to run hooks.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
 from sampan.client.errors import EngineError
@@ -14,6 +14,8 @@ from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.injection import inject_files, list_injected
 from sampan.compose.apply.progress import Progress, StepReporter, format_container_subject
 from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.model.updates import read_snapshot_setting
+from sampan.compose.plan.actions import ActionKind, PlanAction
 from sampan.errors import Conflict, SampanError, Unavailable
 
 StageCallbacks = Mapping[str, Callable[[str], None]]  # by stage; each gets a container's id
@@ -143,3 +145,24 @@ def record_change(
         with suppress(SampanError):  # the engine also drops containers that weren't replaced
             api.record_change(project, {"Error": error.message.partition("\n")[0]})
         raise
+
+
+def record_actions(
+    api: EngineApi, project: Project, command: str, actions: Sequence[PlanAction]
+) -> AbstractContextManager[None]:
+    """Return `record_change` for the containers that the actions recreate or replace."""
+    kinds = {ActionKind.RECREATE, ActionKind.REPLACE}
+    service_by_id = {
+        action.container.id: action.key
+        for action in actions
+        if action.container and action.kind in kinds
+    }
+    snapshot_ids = [
+        container_id
+        for container_id, key in service_by_id.items()
+        if read_snapshot_setting(project, key) == "true"
+    ]
+    is_rolling = any(action.kind is ActionKind.REPLACE for action in actions)
+    return record_change(
+        api, project.name, command, [*service_by_id], snapshot_ids, is_rolling=is_rolling
+    )

@@ -119,5 +119,6 @@ def _report_dependencies(scope: KubernetesScope, service: ComposeService) -> Non
         scope.report.add_dropped(
             service.name,
             f"depends_on.{name}",
-            f"{dependency.condition}: all pods start at once, so each must wait for its own dependencies",
+            f"{dependency.condition}: all pods start at once, "
+            "so each must wait for its own dependencies",
         )

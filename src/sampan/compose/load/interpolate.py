@@ -94,7 +94,10 @@ def _cast(text: str, path: KeyPath, warn: MessageCallback) -> Any:
         return cast(text)
     except ValueError as error:
         reason = str(error) if cast is to_bool else f'"{text}": invalid syntax'
-        problem = f"error while interpolating {join_path(path)}: failed to cast to expected type: {reason}"
+        problem = (
+            f"error while interpolating {join_path(path)}: "
+            f"failed to cast to expected type: {reason}"
+        )
         raise BadKey(path, problem, omit_path=True) from error
 
 

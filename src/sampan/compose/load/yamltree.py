@@ -18,6 +18,10 @@ from contextlib import suppress
 from typing import Any
 
 import yaml
+from yaml.composer import Composer
+from yaml.parser import Parser
+from yaml.reader import Reader
+from yaml.scanner import Scanner
 
 from sampan.compose.load.errors import BadSyntax, KeyPath, join_path
 
@@ -38,14 +42,14 @@ def _find_libyaml() -> Any:
     return None
 
 
-class _PythonParser(yaml.reader.Reader, yaml.scanner.Scanner, yaml.parser.Parser, yaml.composer.Composer):  # type: ignore[misc]  # fmt: skip
+class _PythonParser(Reader, Scanner, Parser, Composer):  # type: ignore[misc]
     """PyYAML's own parser, for installations without libyaml."""
 
     def __init__(self, text: str) -> None:
-        yaml.reader.Reader.__init__(self, text)
-        yaml.scanner.Scanner.__init__(self)
-        yaml.parser.Parser.__init__(self)
-        yaml.composer.Composer.__init__(self)
+        Reader.__init__(self, text)
+        Scanner.__init__(self)
+        Parser.__init__(self)
+        Composer.__init__(self)
 
 
 class _UntaggedComposer(_find_libyaml() or _PythonParser):  # type: ignore[misc]  # PyYAML has no types
@@ -62,7 +66,7 @@ class _UntaggedComposer(_find_libyaml() or _PythonParser):  # type: ignore[misc]
         """Do nothing: PyYAML calls this hook for path resolvers, which aren't used."""
 
 
-class _RedefiningComposer(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has no types
+class _RedefiningComposer(Composer):  # type: ignore[misc]  # PyYAML has no types
     """A composer that lets a text define an anchor again; the latest definition counts.
 
     YAML 1.2 allows that, but PyYAML rejects it. It is slower than `_UntaggedComposer`, whose

@@ -63,7 +63,8 @@ def _encode_json(value: Any, indent: str | None, indent_unit: str) -> str:
     if isinstance(value, dict):
         colon = ":" if indent is None else ": "
         items = [
-            f"{_encode_json(key, None, indent_unit)}{colon}{_encode_json(item, child_indent, indent_unit)}"
+            f"{_encode_json(key, None, indent_unit)}{colon}"
+            f"{_encode_json(item, child_indent, indent_unit)}"
             for key, item in value.items()
         ]
     else:

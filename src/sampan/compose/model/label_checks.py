@@ -53,7 +53,8 @@ def list_deploy_warnings(project: Project) -> Iterator[str]:
                 key
             ) not in service_keys:
                 yield (
-                    f'service "{name}": label {access_label or key} has no effect under deploy.labels, '
+                    f'service "{name}": label {access_label or key} has no effect under '
+                    "deploy.labels, "
                     "which are for stacks: move it to the service's own labels"
                 )
 

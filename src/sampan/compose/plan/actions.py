@@ -82,3 +82,15 @@ class ProjectPlan(LightRecord, frozen=True, kw_only=True):
 
 def collect_ids(actions: Iterable[PlanAction]) -> frozenset[str]:
     return frozenset(action.id for action in actions)
+
+
+STARTING_ACTIONS = frozenset({ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART})
+
+
+def find_outdated_ids(plan: ProjectPlan) -> frozenset[str]:
+    """Return the ids of the containers that the plan recreates or removes."""
+    return frozenset(
+        action.container.id
+        for action in plan.actions
+        if action.container is not None and action.kind in {ActionKind.RECREATE, ActionKind.REMOVE}
+    )

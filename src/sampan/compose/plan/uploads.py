@@ -212,7 +212,8 @@ def _find_obstacle(project: Project, service: ComposeService, use: PathUse) -> s
         return "it is outside the project directory"
     if use.kind == WRITABLE and not path.is_dir():
         raise InvalidArgument(
-            f'service "{service.name}": {_MISSING_ON_HOST} {path}, and a writable file is never uploaded',
+            f'service "{service.name}": {_MISSING_ON_HOST} {path}, '
+            "and a writable file is never uploaded",
             hint="add :ro to the mount to upload it, or put the file on that host",
         )
     if use.kind == WRITABLE:
@@ -253,7 +254,8 @@ def _check_secret(service: ComposeService, use: PathUse) -> None:
     for obstacle, applies in obstacles.items():
         if applies:
             raise Unsupported(
-                f'service "{service.name}": {_MISSING_ON_HOST} the secret {use.source}, and {obstacle}',
+                f'service "{service.name}": {_MISSING_ON_HOST} the secret {use.source}, '
+                f"and {obstacle}",
                 hint="put the secret on that host, and use its path there",
             )
 

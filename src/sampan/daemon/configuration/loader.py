@@ -145,7 +145,8 @@ def _reject_conflicts(
 ) -> None:
     """Raise InvalidConfig if an unmergeable setting is both a flag and in the file."""
     conflicts = [
-        f"{key}: (from flag: {_format_go_value(from_flags[setting.field])}, from file: {_format_go_value(value)})"
+        f"{key}: (from flag: {_format_go_value(from_flags[setting.field])}, "
+        f"from file: {_format_go_value(value)})"
         for key, value in sorted(from_file.items())
         if (setting := _SETTINGS_BY_KEY.get(key)) and setting.field in from_flags
         if not isinstance(from_flags[setting.field], dict)  # maps are merged

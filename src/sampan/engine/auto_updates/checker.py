@@ -48,7 +48,10 @@ class BanCause(StrEnum):
 
 
 class SubjectError(msgspec.Struct, frozen=True):
-    """An error that the user must fix; cleared when its step, CHECK_STEP or INSTALL_STEP, succeeds."""
+    """An error that the user must fix.
+
+    The error is cleared when its step, CHECK_STEP or INSTALL_STEP, succeeds.
+    """
 
     step: str
     message: str

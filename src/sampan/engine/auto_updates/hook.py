@@ -128,7 +128,7 @@ class UpdateHook:
             self.close()
 
     def _accept(self) -> asyncio.BaseProtocol:
-        """Return a new connection's handler with a time limit, or reject it if there are too many."""
+        """Return a new connection's time-limited handler, or reject it if there are too many."""
         if len(self._server.connections) >= MAX_CONNECTIONS:
             return _RejectingProtocol()
         handler = self._server()

@@ -295,7 +295,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         return release, wait_reason
 
     async def _finish(self, members: list[WatchedContainer]) -> None:
-        """Record that the group's update has finished, so that its window and interval apply again."""
+        """Record that the group's update has finished, so its window and interval apply again."""
         for member in members:
             history = self.checker.get_history(member)
             if history.begun_ns:
@@ -381,7 +381,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     async def _install(
         self, members: list[WatchedContainer], release: Sighting, image_id: Digest
     ) -> None:
-        """Record the pending update in the histories, and install it for the members that are due."""
+        """Record the pending update in the histories, and install it for members that are due."""
         # A new digest may have the same image for this platform, and the pull may have outlasted
         # the window.
         due = [

@@ -53,7 +53,7 @@ class ProjectFileFinder:
         self._searched: dict[tuple[str, str], set[str]] = {}
 
     def list_files(self, directory: str, labels: Mapping[str, str]) -> list[str]:
-        """Return the existing files of the project in `directory` that a container was made from."""
+        """Return the existing project files in `directory` that a container was made from."""
         files = set(labels.get(f"{PROJECT_LABEL}.environment_file", "").split(","))
         with suppress(msgspec.DecodeError):
             recorded = labels.get(f"{PROJECT_LABEL}.sampan_files", "[]")

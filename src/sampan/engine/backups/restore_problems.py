@@ -27,7 +27,7 @@ class RestoreProblems:
         return [Advice(f"Backup {running.backup} is being restored; still to come: {titles}")]
 
     async def _list_findings(self) -> list[ProblemFinding]:
-        """Return a finding for an unfinished restore, after updating the records' pending starts."""
+        """Update the records' pending starts, then return a finding for an unfinished restore."""
         await self._store.refresh_starts()
         running = self._store.find_running()
         findings = []

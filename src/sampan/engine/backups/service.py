@@ -1,7 +1,7 @@
 """Run backup jobs, on request and by the schedule.
 
-The work itself is done by a child process (backup_worker/job.py), one at a time, so that neither restic
-nor a remote server can block the daemon. Nothing runs on an engine without a repository.
+The work itself is done by a child process (backup_worker/job.py), one at a time, so that neither
+restic nor a remote server can block the daemon. Nothing runs on an engine without a repository.
 A job is killed when its client disconnects, except for a restore (restore_runner.py).
 """
 

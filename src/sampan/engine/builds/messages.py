@@ -53,7 +53,7 @@ class ClassicProgress:
         self.render_event(self._renderer, event)
 
     def stage(self, index: int) -> "StageMessages":
-        """Return the event receiver for a new stage, which is displayed after all earlier stages."""
+        """Return the event receiver for a new stage, which is shown after all earlier stages."""
         stage = StageMessages(self)
         self._stages.append(stage)
         if len(self._stages) == 1:
@@ -161,7 +161,7 @@ class StageMessages:
             await self._owner.ready()
 
     def _buffer_event(self, event: progress.Event) -> None:
-        """Buffer an event until the stage is displayed, dropping the oldest output over the limit."""
+        """Buffer an event until the stage is shown, dropping the oldest output over the limit."""
         self._buffer.append(event)
         if isinstance(event, progress.ProgramOutput):
             self._buffered_bytes += _EVENT_OVERHEAD_BYTES + len(event.data)

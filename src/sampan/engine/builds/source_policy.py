@@ -28,7 +28,7 @@ class SourceImageMetadata(Struct, frozen=True):
 
 
 class SourcePolicy(Protocol):
-    """All methods raise SourceDenied, and Unsupported for metadata that this engine can't provide."""
+    """All methods raise SourceDenied, and Unsupported for metadata this engine can't provide."""
 
     async def check_image(
         self,

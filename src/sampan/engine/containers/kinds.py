@@ -34,15 +34,15 @@ class ContainerKind(Struct, frozen=True):
 
 
 # fmt: off
-#                                                   saved  data   trash  update alert  domain
-ORDINARY        = ContainerKind("ordinary",         True,  True,  True,  True,  True,  True)
+#                                                       saved  data   trash  update alert  domain
+ORDINARY            = ContainerKind("ordinary",         True,  True,  True,  True,  True,  True)
 AUTO_REMOVE         = ContainerKind("run --rm",         False, True,  False, False, False, True)
-ONE_OFF         = ContainerKind("compose run",      True,  True,  True,  False, True,  False)
+ONE_OFF             = ContainerKind("compose run",      True,  True,  True,  False, True,  False)
 AUTO_REMOVE_ONE_OFF = ContainerKind("compose run --rm", False, True,  False, False, False, False)
-TASK            = ContainerKind("swarm's task",     False, True,  False, False, True,  True)
-JOB_RUN         = ContainerKind("job's run",        False, True,  True,  False, False, True)
-RESTORE_TEST           = ContainerKind("restore test",     False, False, False, False, False, False)
-HIDDEN_BY_UPDATE            = ContainerKind("hidden half",      False, True,  False, False, False, True)
+TASK                = ContainerKind("swarm's task",     False, True,  False, False, True,  True)
+JOB_RUN             = ContainerKind("job's run",        False, True,  True,  False, False, True)
+RESTORE_TEST        = ContainerKind("restore test",     False, False, False, False, False, False)
+HIDDEN_BY_UPDATE    = ContainerKind("hidden half",      False, True,  False, False, False, True)
 # fmt: on
 
 

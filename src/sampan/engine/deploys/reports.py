@@ -200,7 +200,10 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         ):
             return []
         subject = f"rollback of {stopped[0].project or stopped[0].name}"
-        detail = f"it has left {_join(map(get_history_name, stopped))} stopped: run the same rollback again"
+        detail = (
+            f"it has left {_join(map(get_history_name, stopped))} stopped: "
+            "run the same rollback again"
+        )
         return [ProblemFinding(subject, "was interrupted", detail, containers=stopped)]
 
 

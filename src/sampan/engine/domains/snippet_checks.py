@@ -47,9 +47,9 @@ def explain_bypassed_restriction(snippet: str, *, has_login: bool) -> str:
         elif bypassed:
             restriction = bypassed[0]
             return (
-                f"line {restriction.line} doesn't protect the `{name}` of line {directive.line}, which "
-                f"Caddy runs first: put it into `handle {restriction.words[1]} {{ }}`, or below that "
-                "block if it is meant to be public"
+                f"line {restriction.line} doesn't protect the `{name}` of line {directive.line}, "
+                f"which Caddy runs first: put it into `handle {restriction.words[1]} {{ }}`, "
+                "or below that block if it is meant to be public"
             )
         elif has_login and _replaces_all_errors(directive):
             return (

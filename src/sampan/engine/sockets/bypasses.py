@@ -88,7 +88,10 @@ def list_bypasses(
         if source := find_proc_mount(inputs.plans):
             bypasses.append(make_proc_bypass(source))
         if setting := _find_kernel_access(inputs.host):
-            text = f"label {SOCKET} can't restrict a container that could become root through {setting}"
+            text = (
+                f"label {SOCKET} can't restrict a container "
+                f"that could become root through {setting}"
+            )
             bypasses.append(SocketBypass(KIND_KERNEL, text, "remove that option or the label"))
         return bypasses
     if MISPLACED in labels:

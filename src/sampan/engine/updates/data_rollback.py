@@ -99,6 +99,20 @@ class DataRollback(ContainerOperation, kw_only=True):
                 include_readers=True,
             )
         ]
+        await self._check_restorable(snapshots_by_location, members, users, request)
+        if not request.DryRun:
+            restore = self._restore_holding_requests(snapshots_by_location, users, project, request)
+            await self.background.run_to_completion(restore, what=f"return the data of {project}")
+        return await self._make_result(project, members, snapshots_by_location)
+
+    async def _check_restorable(
+        self,
+        snapshots_by_location: SnapshotSelection,
+        members: Sequence[Container],
+        users: Sequence[Container],
+        request: DataRollbackRequest,
+    ) -> None:
+        """Raise an error if the data can't be restored now, or its users couldn't start again."""
         for member in members:
             if self.registry.list_counterparts(member.id):
                 raise Conflict(f"container {member.name} is being updated: try again afterwards")
@@ -116,10 +130,6 @@ class DataRollback(ContainerOperation, kw_only=True):
                 raise Conflict(
                     f"nothing was reverted: {error}", hint="remove that symlink"
                 ) from error
-        if not request.DryRun:
-            restore = self._restore_holding_requests(snapshots_by_location, users, project, request)
-            await self.background.run_to_completion(restore, what=f"return the data of {project}")
-        return await self._make_result(project, members, snapshots_by_location)
 
     async def _make_result(
         self, project: str, members: Sequence[Container], snapshots_by_location: SnapshotSelection

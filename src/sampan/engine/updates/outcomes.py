@@ -34,7 +34,10 @@ def describe_outcome(outcome: DataOutcome) -> str:
     match outcome.Result:
         case DataResult.REVERTED:
             detail = f" ({outcome.Why})" if outcome.Why else ""
-            return f"{location} was reverted, and the replaced content is kept as {outcome.Snapshot}{detail}"
+            return (
+                f"{location} was reverted, "
+                f"and the replaced content is kept as {outcome.Snapshot}{detail}"
+            )
         case DataResult.CHANGED:
             return (
                 f"{location} has changed, and wasn't reverted to {outcome.Snapshot} ({outcome.Why})"

@@ -27,8 +27,8 @@ class OwnsRepositories(Conflict):
 class UsedByReplicationRule(Conflict):
     def __init__(self, name: str, rule_name: str) -> None:
         super().__init__(
-            f"the replication rule {rule_name} uses the name {name}, and would apply to the next owner "
-            "of that name",
+            f"the replication rule {rule_name} uses the name {name}, "
+            "and would apply to the next owner of that name",
             hint="an administrator must remove that rule first",
         )
 

@@ -185,7 +185,7 @@ class RegistryAccess(Collaborator, kw_only=True):
     def _make_challenge(
         self, request: web.Request, requested: Sequence[Grant], *, error: str = "", reason: str = ""
     ) -> AuthChallenge:
-        """Build the error that sends the client to the token endpoint for the `requested` scopes."""
+        """Build the error that sends the client to the token endpoint for `requested` scopes."""
         public_url = "" if request.host == self.builder_host else self.public_url
         base = public_url or f"{request.scheme}://{request.host}"
         return AuthChallenge(

@@ -32,8 +32,8 @@ class HolderLostAccess(InvalidArgument):
 
     def __init__(self, holder: str, path: str) -> None:
         super().__init__(
-            f"{holder} linked the source and may no longer change {path}: link it again to build it "
-            "with your rights"
+            f"{holder} linked the source and may no longer change {path}: "
+            "link it again to build it with your rights"
         )
 
 

@@ -117,7 +117,7 @@ class MirrorCacheStore:
         return within_quota and has_space(self.root, extra_bytes + MIN_FREE_BYTES)
 
     def _evict_oldest(self, extra_bytes: int) -> None:
-        """Evict the oldest blobs until `extra_bytes` bytes fit, and the names that point to them."""
+        """Evict the oldest blobs, and the names that point to them, until `extra_bytes` fit."""
         before = self._size
         for blob in sorted(self.blobs.list(), key=lambda blob: blob.modified_ns):
             if self._has_space_for(extra_bytes, EVICTION_TARGET_RATIO):

@@ -75,7 +75,8 @@ def _render_source_preserving_rules(
         )
     exclude_local = f" ip saddr != {{ {', '.join(ingress.subnets)} }}" if ingress.subnets else ""
     lines += (
-        f'add rule ip {MESH_TABLE} leave oifname "{interface}"{exclude_local} meta l4proto {port.proto}'
+        f'add rule ip {MESH_TABLE} leave oifname "{interface}"{exclude_local}'
+        f" meta l4proto {port.proto}"
         f" ct original proto-dst {port.published} accept\n"
         for port in preserving
     )

@@ -50,7 +50,7 @@ class RuleRepairer:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_change(self) -> None:
-        """Read the ruleset's change notifications, and start a repair if our rules may be affected."""
+        """Read ruleset change notifications, and start a repair if our rules may be affected."""
         change = self._watch.drain()
         self._own_table_changed |= change.lost_notices or self._table in change.tables
         self._foreign_rules_changed |= bool(change.structure)

@@ -164,7 +164,7 @@ class SiteChecker(Collaborator, kw_only=True):
     async def _evaluate_probes(
         self, route: CheckedRoute, serving: Sequence[Container], requests: RequestTally
     ) -> SiteVerdict:
-        """Probe the check path and, if needed, the front page; a success there sets `was_healthy`."""
+        """Probe the check path and, if needed, the front page; success there sets `was_healthy`."""
         if route.check:
             response = await self._probe(route, serving, route.check)
             if not response.passes_check:

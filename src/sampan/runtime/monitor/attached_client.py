@@ -195,7 +195,7 @@ class AttachedClient:
                 self._queue[0] = self._queue[0][sent:]
 
     def _check_stall(self) -> None:
-        """Move further output to a spool file if the client has read nothing for `STALL_TIMEOUT_S`."""
+        """Spool further output to a file if the client has read nothing for `STALL_TIMEOUT_S`."""
         self._timer = 0
         if not self.holds_back:
             return

@@ -5,8 +5,8 @@
     clients --> Stdin --pipe/pty--> container
 
 Invariants: a client gets, in order, everything read after it attached. The log gets everything.
-Reading stops only under backpressure from a client (attached_client.py) or the log (logqueue.py). A terminal
-lasts as long as its process, even if it is closed and reopened (hangup.py).
+Reading stops only under backpressure from a client (attached_client.py) or the log (logqueue.py).
+A terminal lasts as long as its process, even if it is closed and reopened (hangup.py).
 """
 
 from __future__ import annotations

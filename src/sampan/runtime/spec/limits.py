@@ -164,7 +164,8 @@ def _check_cpuset(name: str, description: str, requested: str, available: str) -
         for span in ranges
     ):
         raise InvalidArgument(
-            f"Requested {description} are not available - requested {requested}, available: {available}"
+            f"Requested {description} are not available - "
+            f"requested {requested}, available: {available}"
         )
 
 

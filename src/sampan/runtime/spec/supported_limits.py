@@ -46,14 +46,14 @@ _REALTIME_WARNING = (
 _CFS_WARNING = "Your kernel does not support CPU CFS scheduler. CPU period/quota discarded."
 _CPUSET_WARNING = f"Your kernel does not support cpuset {_OR_CGROUP_SUFFIX} Cpuset discarded."
 _WARNINGS: Mapping[str, str] = {
-    "Memory": f"Your kernel does not support memory limit capabilities {_OR_CGROUP_SUFFIX} Limitation "
-    "discarded.",
-    "MemorySwap": f"Your kernel does not support swap limit capabilities {_OR_CGROUP_SUFFIX} Memory "
-    "limited without swap.",
+    "Memory": f"Your kernel does not support memory limit capabilities {_OR_CGROUP_SUFFIX} "
+    "Limitation discarded.",
+    "MemorySwap": f"Your kernel does not support swap limit capabilities {_OR_CGROUP_SUFFIX} "
+    "Memory limited without swap.",
     "MemoryReservation": f"Your kernel does not support memory soft limit capabilities "
     f"{_OR_CGROUP_SUFFIX} Limitation discarded.",
-    "MemorySwappiness": f"Your kernel does not support memory swappiness capabilities {_OR_CGROUP_SUFFIX} "
-    "Memory swappiness discarded.",
+    "MemorySwappiness": f"Your kernel does not support memory swappiness capabilities "
+    f"{_OR_CGROUP_SUFFIX} Memory swappiness discarded.",
     "OomKillDisable": "Your kernel does not support OomKillDisable. OomKillDisable discarded.",
     "CpuShares": f"Your kernel does not support CPU shares {_OR_CGROUP_SUFFIX} Shares discarded.",
     "CpuPeriod": _CFS_WARNING,
@@ -62,11 +62,12 @@ _WARNINGS: Mapping[str, str] = {
     "CpuRealtimeRuntime": _REALTIME_WARNING,
     "CpusetCpus": _CPUSET_WARNING,
     "CpusetMems": _CPUSET_WARNING,
-    "PidsLimit": f"Your kernel does not support PIDs limit capabilities {_OR_CGROUP_SUFFIX} PIDs limit "
-    "discarded.",
-    "BlkioWeight": f"Your kernel does not support Block I/O weight {_OR_CGROUP_SUFFIX} Weight discarded.",
-    "BlkioWeightDevice": f"Your kernel does not support Block I/O weight_device {_OR_CGROUP_SUFFIX} "
-    "Weight-device discarded.",
+    "PidsLimit": f"Your kernel does not support PIDs limit capabilities {_OR_CGROUP_SUFFIX} "
+    "PIDs limit discarded.",
+    "BlkioWeight": f"Your kernel does not support Block I/O weight {_OR_CGROUP_SUFFIX} "
+    "Weight discarded.",
+    "BlkioWeightDevice": f"Your kernel does not support Block I/O weight_device "
+    f"{_OR_CGROUP_SUFFIX} Weight-device discarded.",
     **{
         f"BlkioDevice{name}": f"Your kernel does not support {unit} Block {what} limit "
         f"{_OR_CGROUP_SUFFIX} Block I/O {unit} {way} limit discarded."

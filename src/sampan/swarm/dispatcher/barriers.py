@@ -45,7 +45,7 @@ class Barriers(Collaborator, kw_only=True):
             await other.wait_applied(revision)
 
     async def wait_applied(self, revision: int) -> None:
-        """Wait until this manager's nodes have applied this revision, at most BARRIER_TIMEOUT_NS."""
+        """Wait up to BARRIER_TIMEOUT_NS until this manager's nodes have applied this revision."""
         deadline_ns = self.clock.monotonic_ns() + BARRIER_TIMEOUT_NS
         while self.seen_revision() < revision:
             if self.clock.monotonic_ns() >= deadline_ns:

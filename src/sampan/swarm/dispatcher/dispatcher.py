@@ -192,7 +192,7 @@ class NodeDispatcher:
         return session
 
     async def _wait_for_revision(self, revision: int) -> None:
-        """Wait up to CATCH_UP_TIMEOUT_S for the replica to reach `revision`; a timeout is ignored."""
+        """Wait up to CATCH_UP_TIMEOUT_S for the replica to reach `revision`; ignore a timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(CATCH_UP_TIMEOUT_S):
                 while self._store.tables.revision < revision:

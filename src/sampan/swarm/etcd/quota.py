@@ -252,9 +252,9 @@ def _format_full_warning(space: EtcdSpace) -> str:
 def _format_not_allowed_warning(space: EtcdSpace, error: SampanError) -> str:
     """Return the warning for a full etcd that only its administrator may defragment."""
     return (
-        f"The swarm's etcd is full ({format_binary_size(space.size_bytes)}) and accepts only removals. It "
-        "has been compacted; its administrator must run `etcdctl defrag` and `etcdctl alarm "
-        f"disarm` ({error.message})"
+        f"The swarm's etcd is full ({format_binary_size(space.size_bytes)}) and accepts only "
+        "removals. It has been compacted; its administrator must run `etcdctl defrag` and "
+        f"`etcdctl alarm disarm` ({error.message})"
     )
 
 

@@ -196,7 +196,8 @@ def get_system_address(interfaces: Sequence[HostInterface]) -> str:
                     f"{AMBIGUOUS_MESSAGE} on interface {first_name} ({first} and {second})"
                 )
             raise InvalidArgument(
-                f"{AMBIGUOUS_MESSAGE} on different interfaces ({first} on {first_name} and {second} on {second_name})"
+                f"{AMBIGUOUS_MESSAGE} on different interfaces "
+                f"({first} on {first_name} and {second} on {second_name})"
             )
         if candidates:
             return candidates[0][0]

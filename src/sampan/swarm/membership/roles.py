@@ -90,7 +90,10 @@ class Roles:
                 return
 
     async def _prune_members(self) -> None:
-        """Remove etcd members that have had no node, or been learners, for too long; log failures."""
+        """Remove etcd members that have had no node, or been learners, for too long.
+
+        Failures are logged.
+        """
         node_member_ids = {
             node.manager.member_id for node in self._store.tables.all(Node) if node.manager
         }

@@ -101,8 +101,8 @@ def make_leave_error(reachable: Mapping[str, bool]) -> ManagerLeaveRefused:
         reason = "Doing so may lose the consensus of your cluster. "
     elif reachable_count - 2 <= total - reachable_count:
         reason = (
-            f"Removing this node leaves {reachable_count - 1} managers out of {total}. Without a Raft "
-            "quorum your swarm will be inaccessible. "
+            f"Removing this node leaves {reachable_count - 1} managers out of {total}. "
+            "Without a Raft quorum your swarm will be inaccessible. "
         )
     else:
         reason = ""

@@ -445,7 +445,7 @@ class SwarmNode:
 
 
 async def wait_until(condition: Callable[[], bool], timeout_s: float | None = None) -> None:
-    """Poll `condition` until it holds; return without an error after the timeout (default: 20 s)."""
+    """Poll `condition` until it holds; return without error after the timeout (default: 20 s)."""
     with suppress(TimeoutError):
         async with asyncio.timeout(WAIT_TIMEOUT_S if timeout_s is None else timeout_s):
             while not condition():  # noqa: ASYNC110 - made of several parts' states

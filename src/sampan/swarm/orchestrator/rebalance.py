@@ -87,11 +87,13 @@ def find_move_blocker(service: Service, tables: Tables) -> str:
         return f"its mode is {mode}, not replicated"
     if service.update_state in IN_PROGRESS_STATES | PAUSED_STATES:
         operation = "rollback" if service.update_state.startswith("rollback") else "update"
-        return f"its {operation} is {'paused' if service.update_state in PAUSED_STATES else 'in progress'}"
+        update_status = "paused" if service.update_state in PAUSED_STATES else "in progress"
+        return f"its {operation} is {update_status}"
     active_tasks = [task for task in tables.list_service_tasks(service.id) if is_desired(task)]
     if any(task.moves for task in active_tasks):
         return "some of its tasks are already being moved"
     running = sum(task.status.state == TaskState.RUNNING for task in active_tasks)
     if not running == len(active_tasks) == get_replicas(service.spec):
-        return f"{running} of its {max(len(active_tasks), get_replicas(service.spec))} tasks are running"
+        task_count = max(len(active_tasks), get_replicas(service.spec))
+        return f"{running} of its {task_count} tasks are running"
     return ""

@@ -281,7 +281,8 @@ def check_label_file(path: str, lines: Iterable[str], labels: Mapping[str, str])
             continue
         if access_label and access_label not in normalized:
             raise InvalidArgument(
-                f"label file {path}: line {number} protects nothing: write {access_label}=... on one line"
+                f"label file {path}: line {number} protects nothing: "
+                f"write {access_label}=... on one line"
             )
 
 

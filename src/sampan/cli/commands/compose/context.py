@@ -151,7 +151,7 @@ class ComposeContext:
         return (name or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
     def get_project_name(self) -> str:
-        """Return the project's name, loading the Compose files unless `-p` is given without `-f`."""
+        """Return the project name, loading the Compose files unless `-p` is given without `-f`."""
         project = self.find_project()
         return project.name if project else self._get_explicit_name()
 

@@ -115,7 +115,8 @@ class Watcher:
             is_legacy = bool(rule.rule.extensions.get(LEGACY_INITIAL_SYNC_KEY))
             if is_legacy:
                 self._context.warn(
-                    f"{LEGACY_INITIAL_SYNC_KEY} is DEPRECATED, please use the official `initial_sync` attribute"
+                    f"{LEGACY_INITIAL_SYNC_KEY} is DEPRECATED, "
+                    "please use the official `initial_sync` attribute"
                 )
             if (rule.rule.initial_sync or is_legacy) and rule.rule.action in SYNC_ACTIONS:
                 files = {path: rule.get_target_path(path) for path in _list_files(rule)}

@@ -9,7 +9,8 @@ from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder.formatting import EMAIL_URL_EXAMPLE
 
-_URL_FORMATS_HELP = f"""An unrecognized URL receives Sampan's JSON format. For self-hosted services, use:
+_URL_FORMATS_HELP = f"""\
+An unrecognized URL receives Sampan's JSON format. For self-hosted services, use:
   Mattermost   https://HOST/hooks/TOKEN
   Gotify       gotifys://HOST/TOKEN
   ntfy         ntfys://HOST/TOPIC

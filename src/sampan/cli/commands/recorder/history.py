@@ -65,7 +65,8 @@ def _render_request_charts(report: dict[str, Any], domain: dict[str, Any]) -> st
     ]
     text = f"  {domain['Domain']}: {format_request_totals(total, errors, mean_ms)}\n"
     for name, values, min_scale, peak in rows:
-        text += f"  {name:8}{_render_sparkline(report, values, max(min_scale, *values.values()))}  peak {peak}\n"
+        sparkline = _render_sparkline(report, values, max(min_scale, *values.values()))
+        text += f"  {name:8}{sparkline}  peak {peak}\n"
     return text
 
 

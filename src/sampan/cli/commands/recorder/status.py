@@ -79,7 +79,8 @@ def _format_list_item(mark: str, text: str, command: str) -> str:
 
 
 def _format_problems(problems: list[dict[str, Any]]) -> str:
-    text = f"{colorize(formatting.format_problem_count(len(problems)), _RED if problems else _GREEN)}\n"
+    problem_count = formatting.format_problem_count(len(problems))
+    text = f"{colorize(problem_count, _RED if problems else _GREEN)}\n"
     for problem in problems:
         age = formatting.format_open_since(problem["Since"], problem["Time"])
         text += _format_list_item(
@@ -198,7 +199,8 @@ def run_why(context: Context, flags: Flags, args: list[str]) -> None:
     no_events = f"Nothing is recorded about {subject}{' in that time' if times else ''}"
     summary = f"{_format_event(headline, history['Context']) if headline else no_events}.\n"
     if resolution := history.get("Over"):
-        summary = f"{colorize(formatting.format_resolved_prefix(resolution['What'], resolution['Time']), _GREEN)} {summary}"
+        prefix = formatting.format_resolved_prefix(resolution["What"], resolution["Time"])
+        summary = f"{colorize(prefix, _GREEN)} {summary}"
     related = "".join(
         f"{colorize('✗', _RED)} {_format_event(fact)}.\n" for fact in history.get("Related", ())
     )

@@ -140,7 +140,10 @@ class BuildJobs(Struct, frozen=True):
 
     @asynccontextmanager
     async def open(self, call: BuildCall) -> AsyncIterator[BuildJob]:
-        """Yield a new job; on exit, close its SSH agent sockets and remove its scratch directory."""
+        """Yield a new job.
+
+        On exit, close its SSH agent sockets and remove its scratch directory.
+        """
         async with self.builds.scratch_directory() as scratch, AsyncExitStack() as stack:
             client_secrets = ClientSecrets()
             policy = None

@@ -110,7 +110,8 @@ class DataNotRestored(Conflict):
         state = "is still running" if data.is_running else "has failed"
         advice = "wait for it" if data.is_running else "run it again"
         super().__init__(
-            f"{_describe_source(data.place)} isn't restored yet: the restore of backup {data.backup} {state}",
+            f"{_describe_source(data.place)} isn't restored yet: "
+            f"the restore of backup {data.backup} {state}",
             hint=f"{advice}, or give it up with `sampan restore --abort`",
         )
 

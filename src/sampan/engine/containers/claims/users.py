@@ -190,7 +190,7 @@ class DataUsers(Collaborator, kw_only=True):
 
     @contextmanager
     def mark_updating(self, container: Container) -> Iterator[None]:
-        """Count a container as being updated during the block, and wake waiting tasks afterwards."""
+        """Count a container as being updated during the block, then wake waiting tasks."""
         self._updating.add(container.id)
         try:
             yield

@@ -103,19 +103,31 @@ class ExitHandler(ContainerOperation, kw_only=True):
                 self.live.notify_exit(
                     identifier, WaitOutcome(status.code, diagnosis=run_end.diagnosis)
                 )
-            with span("end.clean"), ExitStack() as stack:
-                if auto_remove and any(point.own for point in updated.mounts):
-                    # `run --rm` waits for its volumes.
-                    stack.callback(self.deleter.notify_removed, updated)
-                elif auto_remove:
-                    self.deleter.notify_removed(updated)
-                await self.resources.release(previous)
-                # If the state wasn't saved, retain the exit file for the next daemon.
-                if task is not None and saved:
-                    await run_shielded(task.delete, what="delete task")
-                if auto_remove:
-                    await self.deleter.delete_files(updated, volumes=True)
+            await self._clean_up(previous, updated, task, saved=saved, auto_remove=auto_remove)
         return decision
+
+    async def _clean_up(
+        self,
+        previous: Container,
+        updated: Container,
+        task: ContainerTask | None,
+        *,
+        saved: bool,
+        auto_remove: bool,
+    ) -> None:
+        """Release a container's run resources and task; with `auto_remove`, delete its files."""
+        with span("end.clean"), ExitStack() as stack:
+            if auto_remove and any(point.own for point in updated.mounts):
+                # `run --rm` waits for its volumes.
+                stack.callback(self.deleter.notify_removed, updated)
+            elif auto_remove:
+                self.deleter.notify_removed(updated)
+            await self.resources.release(previous)
+            # If the state wasn't saved, retain the exit file for the next daemon.
+            if task is not None and saved:
+                await run_shielded(task.delete, what="delete task")
+            if auto_remove:
+                await self.deleter.delete_files(updated, volumes=True)
 
     async def _commit(
         self, previous: Container, status: ExitStatus, decision: RestartDecision, *, in_memory: bool

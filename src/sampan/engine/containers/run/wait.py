@@ -34,7 +34,7 @@ class WaitHandle(Struct, frozen=True):
     _on_result: Callable[[], None]
 
     async def result(self) -> WaitOutcome:
-        """Wait until the condition is met, report the wait to the recorder, and return the outcome."""
+        """Wait for the condition, report the wait to the recorder, and return the outcome."""
         outcome = await asyncio.shield(self._future)
         self._on_result()
         return outcome

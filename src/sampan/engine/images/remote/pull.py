@@ -94,7 +94,8 @@ class Puller(StoreUser, kw_only=True):
     ) -> AsyncIterator[Progress]:
         """Pull an image, or all tags if none is named, yielding progress; closing stops it.
 
-        With `verify_source`, local layers count only if the registry has them too (source_verification.py).
+        With `verify_source`, local layers count only if the registry has them too
+        (source_verification.py).
         Publishes a "pull" event. Raises InvalidReference, NotFound, Unreachable, ErrorResponse.
         """
         reference = _parse_pull_name(name, tag)

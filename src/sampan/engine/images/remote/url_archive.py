@@ -145,6 +145,9 @@ async def _check_status(url: str, response: aiohttp.ClientResponse) -> None:
     """Raise ArchiveMissing for HTTP 404, and FetchRefused for any other error status."""
     if response.status >= 400:
         body = (await read_up_to(response, _MAX_ERROR_BODY_BYTES)).decode(errors="replace").strip()
-        text = f"failed to GET {redact_credentials(url)} with status {response.status} {response.reason}"
+        text = (
+            f"failed to GET {redact_credentials(url)} "
+            f"with status {response.status} {response.reason}"
+        )
         error_class = ArchiveMissing if response.status == 404 else FetchRefused
         raise error_class(f"{text}: {body}" if body else text)

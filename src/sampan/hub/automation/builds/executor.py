@@ -254,7 +254,8 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         """Return the image name under which the engine keeps this build's cache."""
         repository_key = (authorized.repository.id, authorized.repository.created_ns)
         dockerfile_key = (build.build_context, build.dockerfile)
-        return f"{CACHE_HOST}/{_hash(self._derive_cache_namespace(authorized), *repository_key, *dockerfile_key)}"
+        namespace = self._derive_cache_namespace(authorized)
+        return f"{CACHE_HOST}/{_hash(namespace, *repository_key, *dockerfile_key)}"
 
     async def _push(self, build: AutomatedBuild, image: str, out: LogWriter) -> str:
         """Push the image under the build's tag, untag it in the engine, and return its digest.

@@ -25,7 +25,7 @@ class StageImages:
 
     @property
     def images(self) -> tuple[str, ...]:
-        """The images of all stages but the last, after success; empty if steps were inconsistent."""
+        """The images of all stages but the last, after success; empty for inconsistent steps."""
         return tuple(self._images) if self._is_consistent else ()
 
     def feed(self, text: str) -> None:

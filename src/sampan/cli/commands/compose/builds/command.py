@@ -43,7 +43,8 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
     if context.dry_run:
         for service in services:
             context.println(
-                f"build    image     {get_service_image_name(project, service)}: a build was requested"
+                f"build    image     {get_service_image_name(project, service)}: "
+                "a build was requested"
             )
         return 2
     extra_args = [f"--{name}" for name in FORWARDED_FLAGS if flags.get_bool(name)]

@@ -163,7 +163,7 @@ class _ArgCollector:
     def _describe_arg(
         self, instruction: kinds.Arg, name: str, default: str | None, values: Mapping[str, str]
     ) -> _Arg:
-        """Describe an ARG; its value is the build argument if set, otherwise the expanded default."""
+        """Describe an ARG; its value is the build argument if set, else the expanded default."""
         value = self._build_args.get(name)
         if value is None:
             value = expand(default or "", values, self._file.escape)

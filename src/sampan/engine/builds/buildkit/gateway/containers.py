@@ -113,7 +113,7 @@ class ClientContainers(Collaborator, kw_only=True):
         find_result: FindResult,
         slot: ContainerSlot,
     ) -> None:
-        """Open a build job, create the container in it, and wait until the container is released."""
+        """Open a build job, create the container in it, and wait for the container's release."""
         async with self.jobs.open(build.make_call({})) as job:
             tools, _ = await job.open_steps(parse_host_settings(build.attributes))
             await self._create_and_wait(tools, request, find_result, slot, job.client_secrets)
