@@ -159,7 +159,8 @@ def test_units_start_the_installed_program(installed, tmp_path):
     code = (
         "import sys; from pathlib import Path; from sampan.setup import service;"
         "command = service.find_own_command(sys.argv[1], sys.executable);"
-        "print(*service.write_service_files(service.SYSTEMD, command, Path(sys.argv[2])), sep='\\n')"
+        "paths = service.write_service_files(service.SYSTEMD, command, Path(sys.argv[2]));"
+        "print(*paths, sep='\\n')"
     )
     done = _run(installed.python, "-c", code, installed.program, tmp_path)
     written = [Path(line) for line in done.stdout.splitlines()]
