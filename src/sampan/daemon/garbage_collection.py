@@ -26,7 +26,7 @@ INITIAL_DELAY_S = 60.0  # keeps collection out of startup
 GC_INTERVAL_S = 3600.0
 CACHE_GC_INTERVAL_S = 600.0
 TRIM_DELAY_S = 10.0  # after a build
-CACHE_DISK_DIVISOR = 10  # the cache may use 1/CACHE_SHARE of the disk
+CACHE_DISK_DIVISOR = 10  # the cache may use 1/CACHE_DISK_DIVISOR of the disk
 MAX_CACHE_BYTES = 20_000_000_000
 
 

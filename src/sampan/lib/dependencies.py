@@ -1,6 +1,6 @@
 """The one list of the programs and libraries that Sampan needs, with their distribution packages.
 
-Code that finds one missing raises its own error with the entry's `format_install_hint`, and `sampan
+Code that finds one missing raises its own error with the entry's `hint`, and `sampan
 setup` checks all `DEPENDENCIES`. scripts/setup runs before Python is installed, so it repeats the
 Debian packages of the `basic` entries, and a test compares the two lists.
 

@@ -2,7 +2,7 @@
 
 Each remote driver derives from one of the two classes and adds its format. `settings` are those
 that the driver's `make_settings` returned: `network`, with `paths` or `host` and `port`, or `url`;
-`tls` has `ca`, `cert`, `key` (paths), `verify` and `server_name`, all optional.
+`tls` has `ca`, `cert`, `key` (paths), `verify` and `name`, all optional.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Progress messages in Docker's format, and the queue that streams them to a client.
 
-Each message is a dict. `make_status` may have an `id`, the row of the client's display. A bar has
-`progressDetail` and its rendered form in `progress`. `make_stream` holds plain text, and `make_aux`
+Each message is a dict. `status` may have an `id`, the row of the client's display. A bar has
+`progressDetail` and its rendered form in `progress`. `stream` holds plain text, and `aux`
 holds machine-readable data. To limit memory use with a slow reader, only the newest bar of each row
 is queued.
 """

@@ -53,8 +53,8 @@ class ApiRoute(Struct, frozen=True):
 
     @property
     def body_type(self) -> type | None:
-        """The struct that the request's body is decoded into: the type of the handler's `args`."""
-        # Looked up by name: every handler must call its body parameter `args`.
+        """The struct that the request's body is decoded into: the type of the handler's `given`."""
+        # Looked up by name: every handler must call its body parameter `given`.
         annotation: type | None = self.handler.__annotations__.get("given")
         return annotation
 

@@ -1,7 +1,7 @@
 """Apply the swarm's topology to this node, and finish the slow parts later.
 
     apply -> Overlays (on the networking thread) -> relays of the mesh follow its ports
-                          '-> large networks, failures: the rest is written later (catch_up)
+                          '-> large networks, failures: the rest is written later (run_deferred)
 
 Belongs to the event loop; `call` runs a function on the networking thread.
 """

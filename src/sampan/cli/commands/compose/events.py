@@ -1,4 +1,4 @@
-"""`stream_events`: the events of a project's containers."""
+"""`events`: the events of a project's containers."""
 
 import time
 from typing import Any

@@ -1,6 +1,6 @@
 """A project's scheduled jobs on the engine, where each is called PROJECT.JOB.
 
-The containers of the last runs are kept, so that `stream_logs` and `run` can show their output.
+The containers of the last runs are kept, so that `logs` and `run` can show their output.
 """
 
 from collections.abc import Collection, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""`images`, `volumes`, `list_processes` and `wait` of a project, and `ls` of all projects."""
+"""`images`, `volumes`, `top` and `wait` of a project, and `ls` of all projects."""
 
 from collections.abc import Iterable
 from functools import partial

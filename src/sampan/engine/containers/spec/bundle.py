@@ -74,7 +74,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
     async def write(self, container: Container, acquired: AcquiredResources) -> WrittenBundle:
         """Write the /etc files and config.json of a run, and create missing bind sources.
 
-        The caller closes the result's `stack` after the launch. Raises UnknownUser, NoSuchDevice,
+        The caller closes the result's `held` after the launch. Raises UnknownUser, NoSuchDevice,
         Conflict (a dependency is not running), and mount and namespace errors.
         """
         config = self._resolve_config(container)
