@@ -21,7 +21,7 @@ def images(store):
 
 @pytest.fixture
 def cache(store):
-    return BuildCache(store.documents("buildcache"), store.images, store.workers)
+    return BuildCache(store.open_documents("buildcache"), store.images, store.workers)
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from sampan.errors import InvalidArgument
 def test_a_name_that_two_networks_have_removes_neither():
     overlay = SimpleNamespace(id="abc", name="proxy")
     local = Mock(list=AsyncMock(return_value=[SimpleNamespace(Name="proxy", Scope="local")]))
-    shared = Mock(find=lambda _: overlay, remove=AsyncMock())
+    shared = Mock(get=lambda _: overlay, remove=AsyncMock())
     networks = AllNetworks(local, SimpleNamespace(control=SimpleNamespace(networks=shared)))
     for verb in (networks.inspect, networks.remove):
         with pytest.raises(InvalidArgument, match="network proxy is ambiguous"):

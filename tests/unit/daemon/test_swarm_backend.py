@@ -27,8 +27,8 @@ def made():
 @pytest.fixture
 def seat(tmp_path, made):
     def make():
-        api = AsyncMock(standing=lambda: SwarmInfo(LocalNodeState="active"))
-        made.append(AsyncMock(api=api, networks=lambda _local: make_networks("swarm")))
+        api = AsyncMock(get_info=lambda: SwarmInfo(LocalNodeState="active"))
+        made.append(AsyncMock(api=api, wrap_networks=lambda _local: make_networks("swarm")))
         return made[-1]
 
     return LazySwarm(tmp_path / "state.json", Workers(1), make)
@@ -63,7 +63,7 @@ async def test_a_member_takes_its_seat_at_the_start(seat, made, tmp_path):
 
 
 async def test_new_modules_aren_t_loaded_into_an_old_daemon(seat, made, monkeypatch):
-    monkeypatch.setattr(swarm_backend.provenance, "read_install_stamp", lambda: (1, 2))
+    monkeypatch.setattr(swarm_backend.build_info, "read_install_stamp", lambda: (1, 2))
     with pytest.raises(DaemonUpgraded, match="restart the daemon"):
         await seat.ensure_loaded()
     assert made == []

@@ -18,7 +18,7 @@ class Service:
         self.busy = busy
         self.specs = []
 
-    def default_options(self, driver):
+    def get_default_options(self, driver):
         return {OPTION_MTU: "1400"} if driver == "bridge" else {}
 
     async def create(self, spec):

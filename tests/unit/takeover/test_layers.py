@@ -21,7 +21,7 @@ class Engine:
         assert path.endswith("/export")
         files = {name: name.encode() for name in ("etc/app.conf", "etc/same", "bin/sh", "new")}
         data = make_tar({"etc": None, "bin": None} | files)
-        return SimpleNamespace(chunks=lambda: iter([data[:700], data[700:]]))
+        return SimpleNamespace(iter_chunks=lambda: iter([data[:700], data[700:]]))
 
 
 def test_only_changes_are_kept_and_deletions_with_them(tmp_path):

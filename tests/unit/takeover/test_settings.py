@@ -58,4 +58,4 @@ def test_control_groups_stay_where_they_are_watched(files):
     settings = plan_settings(*files, PROGRAM, uses_systemd_cgroups=True)
     assert json.loads(settings.text) == {"exec-opts": ["native.cgroupdriver=systemd"]}
     own = {"exec-opts": ["native.cgroupdriver=cgroupfs"]}
-    assert json.loads(plan(files, own, by_systemd=True).text) == own
+    assert json.loads(plan(files, own, uses_systemd_cgroups=True).text) == own

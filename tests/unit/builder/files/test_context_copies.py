@@ -89,7 +89,7 @@ async def test_a_file_that_grew_on_its_way_keeps_its_content(fetch):
 async def test_a_copy_in_use_is_not_removed(copies, fetch):
     copy, *_ = await fetch(a="one")
     [info] = await copies.list()
-    assert info.is_in_use
+    assert info.in_use
     assert await copies.remove([info.key]) == 0
     copy.close()
     assert await copies.remove([info.key]) == 1

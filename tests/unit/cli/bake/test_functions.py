@@ -153,7 +153,7 @@ def test_expressions_have_the_values_that_buildx_gives(line):
 def test_a_secret_is_decrypted():
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     text = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
-    sealed = b64encode(key.ensure_public_key().encrypt(b"word", PKCS1v15())).decode()
+    sealed = b64encode(key.public_key().encrypt(b"word", PKCS1v15())).decode()
     assert evaluate(f"rsadecrypt({encode(sealed)}, {encode(text.decode())})") == "word"
 
 

@@ -18,7 +18,7 @@ def test_dockers_socket_is_known_by_its_other_name(tmp_path):
     (tmp_path / "run/docker.sock").symlink_to("sampan.sock")
 
     def flags(name):
-        return SimpleNamespace(text=lambda _: f"unix://{tmp_path}/{name}")
+        return SimpleNamespace(get_text=lambda _: f"unix://{tmp_path}/{name}")
 
     context = SimpleNamespace(client=Client(EngineAddress(f"unix://{tmp_path}/var/docker.sock")))
     with pytest.raises(Exit, match="belongs to Docker"):
@@ -35,4 +35,4 @@ def test_a_way_back_that_has_begun_is_ended_first(monkeypatch, tmp_path):
     monkeypatch.setattr(setup_docker, "_make_clients", lambda context, flags: (None, ours))
     monkeypatch.setattr(setup_docker, "_open_journal", lambda ours, data_root: journal)
     with pytest.raises(Exit, match="--back"):
-        setup_docker.migrate_from_docker(None, SimpleNamespace(text=lambda name: ""))
+        setup_docker.migrate_from_docker(None, SimpleNamespace(get_text=lambda name: ""))

@@ -30,26 +30,26 @@ def test_everything_sorted_with_folders_first(root):
 
 
 def test_excluded_files_stay_and_some_come_back(root):
-    listed = names(root, without=["**/*.log", "skip", "!skip/keep"])
+    listed = names(root, exclude=["**/*.log", "skip", "!skip/keep"])
     assert "a/y.log" not in listed
     assert "skip/drop" not in listed
     assert listed[listed.index("skip/keep") - 1] == "skip"
 
 
 def test_only_wanted_paths_and_the_folders_on_the_way(root):
-    assert names(root, only=["b/c/z"]) == ["b", "b/c", "b/c/z"]
-    assert names(root, only=["a/*.txt"]) == ["a", "a/x.txt"]
-    assert names(root, only=["nothing"]) == []
-    assert len(names(root, only=["."])) == 10
+    assert names(root, include=["b/c/z"]) == ["b", "b/c", "b/c/z"]
+    assert names(root, include=["a/*.txt"]) == ["a", "a/x.txt"]
+    assert names(root, include=["nothing"]) == []
+    assert len(names(root, include=["."])) == 10
 
 
 def test_links_are_followed_but_not_out_of_the_directory(root):
     (root / "way").symlink_to("b")
     (root / "out").symlink_to("/etc")
     (root / "loop").symlink_to("loop")
-    assert names(root, only=["way/c"]) == ["b", "b/c", "b/c/z", "way"]
-    assert names(root, only=["out/passwd"]) == ["out"]
-    assert names(root, only=["loop"]) == ["loop"]
+    assert names(root, include=["way/c"]) == ["b", "b/c", "b/c/z", "way"]
+    assert names(root, include=["out/passwd"]) == ["out"]
+    assert names(root, include=["loop"]) == ["loop"]
 
 
 def test_hard_links_name_the_first(root):
@@ -80,7 +80,7 @@ def test_an_exception_opens_only_the_ignored_directories_that_it_can_match(
     scanned = []
     scandir = os.scandir
     monkeypatch.setattr(os, "scandir", lambda path: scanned.append(path) or scandir(path))
-    names(root, without=patterns)
+    names(root, exclude=patterns)
     ignored = ("a", "b", "b/c", "skip") if "*" in patterns else ("skip",)
     assert [name for name in ignored if str(root / name) in scanned] == opened
 
@@ -94,7 +94,7 @@ def test_an_unreadable_directory_is_an_error_only_if_it_is_not_ignored(root, mon
         return scandir(path)
 
     monkeypatch.setattr(os, "scandir", refuse_skip)
-    assert names(root, without=["*", "!**/z"]) == ["b", "b/c", "b/c/z"]
+    assert names(root, exclude=["*", "!**/z"]) == ["b", "b/c", "b/c/z"]
     with pytest.raises(UnreadableContext, match=r"skip: permission denied.*\.dockerignore"):
         names(root)
 

@@ -123,10 +123,10 @@ class Crashing(Answers):
         container["Config"]["Tty"] = True
         return {**container, "RestartCount": self.restarts}
 
-    def logs(self, *_):
+    def stream_logs(self, *_):
         return self
 
-    def chunks(self):
+    def iter_chunks(self):
         return [b"no password\n", b"I give up\n"]
 
 

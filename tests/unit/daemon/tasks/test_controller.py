@@ -38,13 +38,13 @@ def test_an_image_can_not_pass_for_a_task():
 
 async def test_a_task_waits_for_its_address_instead_of_failing():
     """A stack that is deployed at once after its removal: its networks are told a moment late."""
-    network = AsyncMock(has_place=AsyncMock(return_value=False))
+    network = AsyncMock(is_address_assigned=AsyncMock(return_value=False))
     place = TaskAttachment(network_id="n1", addresses=("10.0.1.5/24", "fd00::5/64"))
     task = Task(id="t1", spec=TaskSpec(), networks=(place,))
     controller = ContainerController(SimpleNamespace(network=network), task, None, Dependencies())
     with pytest.raises(DependencyNotReady, match="the task's address"):
         await controller._check_networks()
-    network.has_place.side_effect = lambda *asked: asked == ("n1", "10.0.1.5")
+    network.is_address_assigned.side_effect = lambda *asked: asked == ("n1", "10.0.1.5")
     await controller._check_networks()
 
 

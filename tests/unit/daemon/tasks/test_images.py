@@ -23,7 +23,7 @@ class Client:
         self.archives = archives
 
     @asynccontextmanager
-    async def download(self, address, path, body, *, silence_s):
+    async def download(self, address, path, body, *, read_timeout_s):
         if self.archives[address] is None:
             raise NotFound("No such image: built:1")
         yield self.archives[address]
@@ -51,6 +51,6 @@ def test_the_first_manager_that_has_it_whole_is_enough():
 async def test_a_node_gets_the_images_of_its_own_tasks_only():
     store = MemoryStore()
     await begin(store, task("t1"))
-    call = SimpleNamespace(body=AsyncMock(return_value=ImageQuery(task="t1")), node_id="node2")
+    call = SimpleNamespace(read_body=AsyncMock(return_value=ImageQuery(task="t1")), node_id="node2")
     with pytest.raises(ObjectMissing):
         await SharedImages(*[None] * 6).make_archive_route(store).handler(call)

@@ -19,8 +19,8 @@ def make_builds(kind=Builds, **parts):
 
 def test_bases_of_builds_with_a_space_are_proven():
     builds = make_builds()
-    assert builds.make_builder(None, namespace="alice").base_images.proven
-    assert not builds.make_builder(None).base_images.proven
+    assert builds.make_builder(None, namespace="alice").base_images.verify_layers
+    assert not builds.make_builder(None).base_images.verify_layers
 
 
 class Enough(InvalidArgument):
@@ -29,11 +29,11 @@ class Enough(InvalidArgument):
 
 class Asked(Builds):
     def make_builder(self, credentials, **given):
-        raise Enough(f"{given['space']}: {given['imports']}")
+        raise Enough(f"{given['namespace']}: {given['imports']}")
 
 
 class Caches:
-    async def sources(self, wanted, credentials, note):
+    async def import_caches(self, wanted, credentials, note):
         return [option.require("ref") for option in wanted]
 
 

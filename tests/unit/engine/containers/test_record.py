@@ -91,7 +91,7 @@ def test_health_after_the_end_is_bad_even_if_nothing_had_been_probed():
 
 def test_own_labels_are_those_that_its_maker_gave():
     mixed = container(Labels={"image": "1", "own": "2"})
-    assert replace(mixed, asked_labels=("own",)).own_labels == {"own": "2"}
+    assert replace(mixed, asked_labels=("own",)).control_labels == {"own": "2"}
     assert mixed.control_labels == mixed.labels  # a record from before
 
 

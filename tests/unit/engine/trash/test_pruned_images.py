@@ -63,7 +63,7 @@ async def test_a_tag_that_was_given_again_stays_where_it_is(engine):
     new = await engine.add("app:1", {"file": b"new"})
     engine.sweeper.restore_images(entry)
     assert (engine.images.resolve("app:1").id, engine.images.resolve("also").id) == (new.id, old.id)
-    assert engine.images.publish_prune.read_all() == {}
+    assert engine.images.pruned.read_all() == {}
 
 
 @pytest.mark.parametrize("needed", [0, 1])
@@ -71,7 +71,9 @@ async def test_all_platforms_come_back_with_names_and_digests(engine, needed):
     images = [engine.image((text, 1)) for text in "ab"]
     members = {sha256_of(image.id.encode()): image.id for image in images}
     top = engine.content.put(b"{}").digest
-    engine.images.publish(top, members, tags=[parse_reference("both")], known_as=["example.org/a"])
+    engine.images.publish(
+        top, members, tags=[parse_reference("both")], repositories=["example.org/a"]
+    )
     entry = await remove_container(engine, "web", images[needed])
     before = dump(engine), engine.leftovers()
     await engine.pruner.prune(ALL)
@@ -85,7 +87,7 @@ async def test_names_survive_a_prune_in_two_rounds(engine):
     engine.users.use(engine.tag(engine.image(("top", 1), parent=base), "top"), "running")
     entry = await remove_container(engine, "web", base)
     await engine.pruner.prune(ALL)
-    engine.users.by_image.remove_batch()
+    engine.users.by_image.clear()
     await engine.pruner.prune(ALL)
     assert engine.images.list() == []
     engine.sweeper.restore_images(entry)
@@ -141,5 +143,5 @@ async def test_a_removal_frees_exactly_what_a_whole_collection_would(engine, see
     counted.release()
     fresh = ImageUses(engine.database, engine.images, engine.images.root_manifests)
     fresh.release()
-    for name in ("_counts", "_owned", "_listed", "_ending_with", "_unowned"):
+    for name in ("_counts", "_owned_counts", "_visible", "_by_last_part", "_unowned"):
         assert getattr(fresh, name) == getattr(counted, name)

@@ -25,11 +25,11 @@ async def test_work_that_finds_the_disk_full_goes_on_while_the_trash_can_give_wa
             raise OSError(errno.ENOSPC, "full")
 
     trash = Mock(delete=delete, list_entries=entries.copy, list_measured=dict, image_parts={})
-    trash.claimed = lambda: {entry.id for entry in entries}
-    trash.measure_room_bytes = lambda: disk.free
+    trash.list_ids = lambda: {entry.id for entry in entries}
+    trash.measure_spare_bytes = lambda: disk.free
     trash.measure_max_bytes = lambda: 9
     stores = dict.fromkeys(Stores.__annotations__) | {"workers": Workers()}
     sweeper = TrashSweeper(trash=trash, garbage=None, **stores)
     with nullcontext() if left else pytest.raises(OSError, match="full"):
         await sweeper.run_with_eviction(work)
-    assert trash.claimed() == set(left)
+    assert trash.list_ids() == set(left)

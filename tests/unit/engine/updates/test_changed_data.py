@@ -19,7 +19,7 @@ async def test_the_snapshots_of_an_open_problem_do_not_expire(shared):
         list_keys=list, list_unresolved_failures=lambda: {"site": [failure]}, data=AsyncMock()
     )
     await ChangedData(**shared, histories=histories).expire_snapshots()
-    histories.data.expire.assert_awaited_once_with(spared={"first"})
+    histories.data.expire.assert_awaited_once_with(retained={"first"})
 
 
 @pytest.mark.parametrize("later", list(DataResult))

@@ -30,7 +30,7 @@ def rollback(shared):
         snapshot = name_snapshot(number)
         return [ProjectChange(Number=number, Time=0, Command="up", Replaced=[], Snapshot=snapshot)]
 
-    data = UpdateData(**shared, store=shared["claims"].ref_count.store)
+    data = UpdateData(**shared, store=shared["claims"].users.store)
     data.store.create("db")
     stored = data.get_snapshots(resolve_location(data.store, "db", "")).stored
     for number in (1, 2):

@@ -17,7 +17,7 @@ SNAPSHOT = "before-update-20260101-000000.1-0123456789ab"
 
 @pytest.fixture
 def data(shared):
-    return UpdateData(**shared, store=shared["claims"].ref_count.store)
+    return UpdateData(**shared, store=shared["claims"].users.store)
 
 
 @pytest.fixture

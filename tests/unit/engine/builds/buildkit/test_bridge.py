@@ -37,11 +37,11 @@ def run(monkeypatch):
 
 def test_a_frontend_stays_in_the_cache_space_of_its_build(run):
     def place(client):
-        client.space = "alice"
+        client.cache_namespace = "alice"
         return client
 
     solved = run(place, {f"build-arg:{NAMESPACE_ARGUMENT}": "bob"})
-    assert solved.attributes[f"build-arg:{NAMESPACE_ARGUMENT}"] == solved.make_call.space == "alice"
+    assert solved.attributes[f"build-arg:{NAMESPACE_ARGUMENT}"] == solved.call.space == "alice"
 
 
 def test_a_frontend_gets_the_hosts_network_only_if_its_client_has_it(run):
@@ -58,4 +58,4 @@ def test_a_frontend_stays_within_the_limits_of_its_client(run):
     solved = run(lambda build: build, client, {"memory": "0", "cpuquota": "5"}, {"memory": "9"})
     assert (solved.attributes["memory"], solved.attributes["cgroup-parent"]) == ("100", "mine")
     assert solved.attributes["cpuquota"] == ""
-    assert solved.make_call.host.Memory == 100  # of its own definitions
+    assert solved.call.host.Memory == 100  # of its own definitions

@@ -31,7 +31,7 @@ def test_who_asks_for_dockers_socket_gets_this_engines(binds, tmp_path, monkeypa
     assert str(binds.socket) in warning
     assert make_mount_view(point).Source == missing
     with pytest.raises(NoBindSource):
-        replace(binds, socket=None).settle(asked)
+        replace(binds, socket=None).resolve(asked)
     (tmp_path / "docker.sock").touch()
     assert binds.resolve(asked) == (replace(asked, propagation="rprivate"), "")
 

@@ -18,7 +18,7 @@ class Probes:
         self.count = 0
         self.enough = asyncio.Event()
 
-    async def run(self, *_args, **_options):
+    async def run_probe(self, *_args, **_options):
         self.count += 1
         if self.count == 1:
             raise OSError(24, "Too many open files")

@@ -7,7 +7,9 @@ from unit.engine.containers.samples import container
 
 
 async def test_a_start_survives_a_parent_whose_other_link_is_just_being_removed(registry, shared):
-    unused = dict.fromkeys(("networking", "files", "facts", "seccomp", "volumes", "additions"))
+    unused = dict.fromkeys(
+        ("networking", "files", "host_limits", "seccomp", "volumes", "additions")
+    )
     bundles = BundleWriter(**shared, **unused, init_path="", default_ulimits=())
     started = container("started")
     gone = container("gone")

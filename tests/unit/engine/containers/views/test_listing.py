@@ -78,7 +78,7 @@ def test_an_image_is_called_by_its_id_once_its_name_means_another(rows):
 
 def test_only_running_ones_unless_told_otherwise(names):
     assert names() == ["/one"]
-    assert names(everything=True) == ["/three", "/two.done", "/one"]
+    assert names(include_stopped=True) == ["/three", "/two.done", "/one"]
     assert names(limit=1) == ["/three"]
 
 
@@ -113,7 +113,7 @@ def test_only_running_ones_unless_told_otherwise(names):
     ],
 )
 def test_filters(names, filters, expected):
-    assert names(filters, everything=True) == expected
+    assert names(filters, include_stopped=True) == expected
 
 
 @pytest.mark.parametrize("key", ["nosuch", "status", "health", "exited", "publish", "is-task"])

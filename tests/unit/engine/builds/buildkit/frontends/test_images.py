@@ -70,7 +70,7 @@ def test_a_frontend_calls_the_engine_and_returns():
 
 def test_a_program_that_ends_without_a_result_is_none():
     async def talkative(_reader, _writer, talking):
-        await talking.note(b"usage: tool\n", True)
+        await talking.record_output(b"usage: tool\n", True)
 
     with pytest.raises(InvalidFrontend, match="code 2 without returning a result; usage: tool"):
         asyncio.run(_run(talkative, code=2))
