@@ -32,7 +32,7 @@ class Applier:
         self._mesh = mesh
         self._relays = relays
         self._has_deferred = asyncio.Event()
-        self._relayed_version = 0  # the value of `Mesh.doors` at the last relay update
+        self._relayed_version = 0  # the value of `Mesh.relay_version` at the last relay update
 
     async def resume(self) -> None:
         """Apply the stored topology; call it when all running containers are restored."""
