@@ -35,9 +35,9 @@ def test_this_machine_s_c_library_takes_the_call():
 def test_threads_share_the_heap():
     program = """
 import ctypes, sys, threading
-from sampan.linux.heap import share_one_heap
+from sampan.linux.heap import use_single_arena
 if sys.argv[1:]:
-    share_one_heap()
+    use_single_arena()
 meeting = threading.Barrier(4)
 def work():
     kept = bytearray(5000)

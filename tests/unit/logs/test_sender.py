@@ -119,7 +119,7 @@ def test_non_blocking_drops_what_the_queue_has_no_room_for(syslog, datagrams, tm
     assert numbers(datagrams(tmp_path / "s"), 20) == list(range(20))
 
 
-@pytest.mark.parametrize(("limit", "value"), [("KEEP_S", 0), ("LEAST_FREE_BYTES", 1 << 62)])
+@pytest.mark.parametrize(("limit", "value"), [("RETENTION_S", 0), ("MIN_FREE_BYTES", 1 << 62)])
 def test_an_ended_containers_lines_do_not_wait_for_ever(syslog, monkeypatch, limit, value):
     monkeypatch.setattr(sender, limit, value)
     running = syslog()

@@ -254,10 +254,10 @@ def resolve(start_double, make_registries):
 
 
 async def test_an_index_that_is_here_costs_one_head(resolve):
-    assert await resolve(always(headers={"Docker-Content-Digest": TOP.find_descriptor.digest})) == [
+    assert await resolve(always(headers={"Docker-Content-Digest": TOP.descriptor.digest})) == [
         "HEAD"
     ]
-    assert await resolve(always(), target=f"@{TOP.find_descriptor.digest}") == ["HEAD"]
+    assert await resolve(always(), target=f"@{TOP.descriptor.digest}") == ["HEAD"]
 
 
 @pytest.mark.parametrize(
@@ -273,7 +273,7 @@ async def test_a_manifest_that_is_here_is_still_refused_in_the_registry_s_words(
         await resolve(
             always(status=403),
             refuse(403, "DENIED", "your address is not allowed"),
-            target=f"@{TOP.find_descriptor.digest}",
+            target=f"@{TOP.descriptor.digest}",
         )
 
 

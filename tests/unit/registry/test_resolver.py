@@ -69,8 +69,8 @@ def resolve(handler, name="a/b:tag", *, settings=None, use=None):
 @pytest.mark.parametrize("kind", [mediatypes.DOCKER_MANIFEST, "text/plain", "application/json"])
 def test_a_tag_is_resolved_to_exact_bytes_whatever_their_content_type(kind):
     resolved = resolve(serve({"tag": MANIFEST}, content_type=kind))
-    assert (resolved.top.data, resolved.top.find_descriptor.digest) == (MANIFEST, DIGEST)
-    assert resolved.top.find_descriptor.mediaType == mediatypes.DOCKER_MANIFEST
+    assert (resolved.top.data, resolved.top.descriptor.digest) == (MANIFEST, DIGEST)
+    assert resolved.top.descriptor.mediaType == mediatypes.DOCKER_MANIFEST
     assert resolved.manifest.config.digest == sha256_of(CONFIG)
 
 

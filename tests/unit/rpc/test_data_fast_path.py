@@ -12,7 +12,7 @@ def frame(stream, data, *, kind=0, flags=0):
 
 def make(**options):
     return DataFrameSplitter(
-        **{"begin_bytes": 0, "frame_bytes": 100, "window_bytes": 10, **options}
+        **{"preface_bytes": 0, "max_frame_bytes": 100, "window_bytes": 10, **options}
     )
 
 
@@ -29,7 +29,7 @@ def test_plain_data_of_open_streams_goes_its_own_way_in_order():
 
 
 def test_frames_may_come_in_parts():
-    inflow = make(begin_bytes=3)
+    inflow = make(preface_bytes=3)
     data = b"PRI" + frame(1, b"abc")
     chunks = [piece for byte in data for piece in pieces(inflow, bytes([byte]))]
     assert chunks == [(0, b"P"), (0, b"R"), (0, b"I"), (1, b"abc")]

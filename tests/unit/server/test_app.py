@@ -181,7 +181,7 @@ async def test_client_that_waits_for_100_continue_gets_it(client):
 
 
 async def test_requests_for_routes_that_follow_wait_for_them(serve):
-    client = await serve(ROUTES, more_follow=True)
+    client = await serve(ROUTES, more_routes_follow=True)
     assert (await client.ask("GET /hello")).status == 200
     early = asyncio.create_task(client.ask("GET /late/a"))
     unknown = asyncio.create_task(client.ask("GET /never"))
@@ -195,7 +195,7 @@ async def test_requests_for_routes_that_follow_wait_for_them(serve):
 
 
 async def test_who_waits_for_a_route_is_told_of_the_end(serve):
-    client = await serve(ROUTES, more_follow=True)
+    client = await serve(ROUTES, more_routes_follow=True)
     early = asyncio.create_task(client.ask("GET /late/a"))
     await asyncio.sleep(0.05)
     await client.server.close()

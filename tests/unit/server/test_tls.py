@@ -81,7 +81,7 @@ def conversation(context, client, protocol=Echo):
         async with server:
             result = await asyncio.to_thread(client, port)
             for connection in made:
-                await asyncio.wait_for(asyncio.shield(connection.is_lost), 60)
+                await asyncio.wait_for(asyncio.shield(connection.lost), 60)
         return result
 
     return asyncio.run(main()), made

@@ -46,7 +46,7 @@ def test_an_image_that_users_removed_is_theirs_again_with_a_name(store, add):
     store.images.release(base.id)  # nothing is built on it: `remove` is for such
     assert store.images.get(base.id).tagged_ns > 0
     add("step", parent=base.id, built_here=True)
-    (cleared,) = store.images.remove_batch([base], untagged=False)
+    (cleared,) = store.images.remove_many([base], only_untagged=False)
     assert not cleared.is_removed
     assert store.images.get(base.id).tagged_ns < 0
     store.images.tag(named("base"), base.id, by_user=False)
@@ -76,10 +76,10 @@ def test_names_point_to_one_image_at_a_time(store, add):
 def test_digests_of_registries_are_names_too(store, add):
     image = add("x")
     store.images.record_digest("docker.io/library/app", DIGEST, image.id)
-    assert store.images.digests(image.id) == [f"app@{DIGEST}"]
+    assert store.images.list_digests(image.id) == [f"app@{DIGEST}"]
     assert store.images.resolve(f"app@{DIGEST}").id == image.id
     store.images.untag(named(f"app@{DIGEST}"))
-    assert store.images.digests(image.id) == []
+    assert store.images.list_digests(image.id) == []
 
 
 def test_an_image_is_found_by_whatever_a_user_may_say(store, add):
@@ -166,7 +166,7 @@ def test_all_names_are_what_each_image_says(store, add):
     store.images.record_digest("docker.io/library/app", DIGEST, two.id)
     assert store.images.list_all_tags() == {first.id: store.images.list_tags(first.id)}
     digests = store.images.list_all_digests()
-    assert [digest.familiar for digest in digests.pop(two.id)] == store.images.digests(two.id)
+    assert [digest.familiar for digest in digests.pop(two.id)] == store.images.list_digests(two.id)
     assert digests == {}
 
 

@@ -30,15 +30,15 @@ def layer(snapshotter, name, parent=None, file="f"):
 
 def test_a_stage_becomes_a_layer(snapshotter):
     assert snapshotter.exists(ONE)
-    assert (snapshotter.upper(ONE) / "f").read_text() == ONE
-    assert snapshotter.usage(ONE) == Usage(len(ONE), 1)
+    assert (snapshotter.get_upper_dir(ONE) / "f").read_text() == ONE
+    assert snapshotter.get_usage(ONE) == Usage(len(ONE), 1)
     assert snapshotter.get(ONE).committed
 
 
 def test_a_layer_that_is_there_drops_the_second_stage(snapshotter, stages):
     before = stages()
     layer(snapshotter, ONE, file="g")
-    assert os.listdir(snapshotter.upper(ONE)) == ["f"]
+    assert os.listdir(snapshotter.get_upper_dir(ONE)) == ["f"]
     assert stages() == before
 
 
@@ -49,7 +49,7 @@ def test_a_chain_is_committed_wholly_or_not_at_all(snapshotter):
         snapshotter.commit_stages([lower, StagedLayer(upper, THREE, sha256_of(b"unknown"))])
     assert not snapshotter.exists(TWO)
     snapshotter.commit_stages([lower, StagedLayer(upper, THREE, TWO, Usage(5, 1))])
-    assert snapshotter.parent(THREE) == TWO
+    assert snapshotter.get_parent(THREE) == TWO
     assert snapshotter.get_chain_usage(THREE).size_bytes == 5
 
 
@@ -67,10 +67,13 @@ def test_dropping_a_stage_is_idempotent_and_spares_committed_ones(snapshotter):
 def test_active_snapshots_know_what_is_below(snapshotter):
     layer(snapshotter, TWO, ONE)
     snapshotter.prepare("c", TWO)
-    assert snapshotter.lowers("c") == [snapshotter.upper(TWO), snapshotter.upper(ONE)]
+    assert snapshotter.list_lower_dirs("c") == [
+        snapshotter.get_upper_dir(TWO),
+        snapshotter.get_upper_dir(ONE),
+    ]
     assert not snapshotter.get("c").committed
-    (snapshotter.upper("c") / "x").write_text("abc")
-    assert snapshotter.usage("c") == Usage(3, 1)
+    (snapshotter.get_upper_dir("c") / "x").write_text("abc")
+    assert snapshotter.get_usage("c") == Usage(3, 1)
 
 
 def test_prepare_refuses_taken_keys_and_unknown_parents(snapshotter, stages):
@@ -89,21 +92,21 @@ def test_the_root_directory_of_an_active_snapshot_is_that_of_its_parent(snapshot
     os.chown(stage.path, 3, 4)
     snapshotter.commit_stage(stage, TWO, None)
     snapshotter.prepare("c", TWO)
-    file_stat = snapshotter.upper("c").stat()
+    file_stat = snapshotter.get_upper_dir("c").stat()
     assert (file_stat.st_mode & 0o7777, file_stat.st_uid, file_stat.st_gid) == (0o1750, 3, 4)
 
 
 def test_commit_turns_an_active_snapshot_into_a_layer(snapshotter):
     snapshotter.prepare("c", ONE)
-    (snapshotter.upper("c") / "x").write_text("abc")
+    (snapshotter.get_upper_dir("c") / "x").write_text("abc")
     snapshotter.commit("c", TWO)
     assert not snapshotter.exists("c")
-    assert snapshotter.parent(TWO) == ONE
-    assert snapshotter.usage(TWO) == Usage(3, 1)
+    assert snapshotter.get_parent(TWO) == ONE
+    assert snapshotter.get_usage(TWO) == Usage(3, 1)
     snapshotter.prepare("d", ONE)
     snapshotter.commit("d", TWO)  # is there already
     assert not snapshotter.exists("d")
-    assert (snapshotter.upper(TWO) / "x").exists()
+    assert (snapshotter.get_upper_dir(TWO) / "x").exists()
 
 
 def test_what_others_depend_on_cannot_be_removed(snapshotter):
@@ -115,7 +118,7 @@ def test_what_others_depend_on_cannot_be_removed(snapshotter):
     snapshotter.remove(ONE)
     assert list(snapshotter.walk()) == []
     with pytest.raises(NotFound):
-        snapshotter.upper(ONE)
+        snapshotter.get_upper_dir(ONE)
 
 
 def test_directories_that_nobody_names_are_garbage_at_start(
@@ -129,15 +132,15 @@ def test_directories_that_nobody_names_are_garbage_at_start(
 
 
 def test_an_active_snapshot_whose_directory_is_lost_is_made_anew(snapshotter):
-    snapshotter.upper(ONE).chmod(0o711)
+    snapshotter.get_upper_dir(ONE).chmod(0o711)
     snapshotter.prepare("active", ONE)
     snapshotter.prepare("whole", ONE)
-    (snapshotter.upper("whole") / "written").touch()
-    shutil.rmtree(snapshotter.upper("active").parent)
+    (snapshotter.get_upper_dir("whole") / "written").touch()
+    shutil.rmtree(snapshotter.get_upper_dir("active").parent)
     snapshotter.recover()
-    assert os.listdir(snapshotter.upper("active")) == []
-    assert snapshotter.upper("active").stat().st_mode & 0o777 == 0o711
-    assert os.listdir(snapshotter.upper("whole")) == ["written"]
+    assert os.listdir(snapshotter.get_upper_dir("active")) == []
+    assert snapshotter.get_upper_dir("active").stat().st_mode & 0o777 == 0o711
+    assert os.listdir(snapshotter.get_upper_dir("whole")) == ["written"]
     snapshotter.remove("active")
 
 
@@ -146,7 +149,7 @@ def test_hard_links_are_counted_once(snapshotter):
     (stage.path / "a").write_text("12345")
     (stage.path / "b").hardlink_to(stage.path / "a")
     snapshotter.commit_stage(stage, TWO, None)
-    assert snapshotter.usage(TWO).size_bytes == 5
+    assert snapshotter.get_usage(TWO).size_bytes == 5
 
 
 def test_the_mount_of_a_broken_off_trial_goes_before_its_folder(store, tmp_path, monkeypatch):

@@ -44,18 +44,18 @@ def test_a_bad_request_is_refused(root, text):
 
 def test_life_and_renewal(root):
     now = datetime(2030, 1, 1, tzinfo=UTC)
-    certificate = member(root, life=timedelta(days=10), now=now).certificate
+    certificate = member(root, lifetime=timedelta(days=10), now=now).certificate
     assert ca.read_expiry(certificate) == now + timedelta(days=10)
     for seed in range(20):
         moment = ca.choose_renewal_time(certificate, random.Random(seed))
         assert now + timedelta(days=5) <= moment <= now + timedelta(days=8)
-    short = member(root, life=timedelta(seconds=1), now=now).certificate
+    short = member(root, lifetime=timedelta(seconds=1), now=now).certificate
     assert ca.read_expiry(short) == now + timedelta(hours=1)
 
 
 def test_a_backdated_certificate_is_renewed_by_its_time_of_issue(root):
     now = datetime.now(UTC) + timedelta(days=400)
-    identity = member(root, life=timedelta(days=10), now=now, backdated=True).certificate
+    identity = member(root, lifetime=timedelta(days=10), now=now, backdated=True).certificate
     moment = ca.choose_renewal_time(identity, random.Random(1), int(now.timestamp()))
     assert timedelta(days=4.9) < moment - now < timedelta(days=8.1)
 

@@ -20,7 +20,7 @@ class _Roster:
     def __init__(self):
         self.leader = "own"
 
-    async def status(self):
+    async def fetch_status(self):
         return EtcdStatus(member="own", leader=self.leader)
 
 

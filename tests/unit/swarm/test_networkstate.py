@@ -82,7 +82,7 @@ async def test_a_node_without_a_task_has_ingress_alone():
     assert mesh.ingress
     assert mesh.node_address == "10.0.0.2/24"
     assert {peer.address for peer in mesh.peers} == {"10.0.0.11", "10.0.0.1", "10.0.0.2"}
-    assert states.ingress() == (
+    assert states.list_ingress_ports() == (
         IngressPort(protocol="tcp", published=8080, target=80, backends=("10.0.0.11",)),
     )
 
@@ -168,7 +168,7 @@ async def test_following_commits_gives_what_starting_afresh_gives():
                 afresh.list_for_node("n1"),
                 afresh.list_for_node("n2"),
             )
-            assert states.ingress() == afresh.list_ingress_ports()
+            assert states.list_ingress_ports() == afresh.list_ingress_ports()
 
 
 async def test_a_change_touches_its_own_networks_only_and_none_if_states_do_not_show_it():

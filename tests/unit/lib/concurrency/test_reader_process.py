@@ -17,7 +17,7 @@ from sampan.lib.concurrency import reader_process
 def work():
     {work}
 
-reader_process.TIME_S = 1
+reader_process.MAX_CPU_TIME_S = 1
 reader_process.serve_reader(work)
 """
 

@@ -55,7 +55,7 @@ def test_a_log_that_fails_keeps_nothing_from_clients(loop, tmp_path):
         closed = holds_back = False
         push = staticmethod(sent.append)
         finish = staticmethod(lambda: None)
-        read_input = staticmethod(lambda _: None)
+        set_input_enabled = staticmethod(lambda _: None)
 
     stdio.clients.append(Client())
     os.write(stdio.child_fds[1], b"out\n")

@@ -23,7 +23,7 @@ class Stream:
 
 
 class Cache:
-    async def records(self):
+    async def list_records(self):
         facts = {"in_use": False, "size_bytes": 1, "created_ns": 1, "used_ns": 1, "uses": 0}
         return [
             CacheRecord(id=kind, kind=kind, description="", shared=False, **facts)

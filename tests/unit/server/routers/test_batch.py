@@ -15,7 +15,7 @@ class Engine:
         self._news = news
         self.wanted = []
 
-    async def bring_up(self, wanted):
+    async def create_and_start(self, wanted):
         self.wanted = wanted
         for report in self._news:
             if isinstance(report, Exception):

@@ -21,7 +21,7 @@ async def test_a_blank_name_is_refused_before_anything_is_looked_for(serve, path
 
 
 class Usage:
-    async def usage(self, kinds):
+    async def measure(self, kinds):
         image = ImageSummary(Id="x", Size=7, SharedSize=3, Containers=1)
         return DiskUsage(Images=[image] if "image" in kinds else None)
 

@@ -31,7 +31,7 @@ class Engine:
         self.asked = []
         self.ticket = None
 
-    async def create(self, request, *, name=None, platform=None, read_only_below=True):
+    async def create(self, request, *, name=None, platform=None, recursive_read_only=True):
         self.asked.append(("create", request.Image, name, platform))
         return CreatedContainer("c" * 64, ["careful"])
 
@@ -79,7 +79,7 @@ def engine():
 
 @pytest.fixture
 def routes(engine):
-    names = ("creator", "verbs", "remover", "waiter", "renamer")
+    names = ("creator", "actions", "remover", "waiter", "renamer")
     return LifecycleRouter(**dict.fromkeys(names, engine)).routes()
 
 

@@ -33,7 +33,7 @@ class Run:
         self._start_error = start_error
         self._outcome = outcome
 
-    async def make(self, request, options, *, name, **_more):
+    async def create(self, request, options, *, name, **_more):
         self.steps.append(f"make {name} of {request.Image}")
         assert options.stdout
         return self
@@ -43,7 +43,7 @@ class Run:
         if self._start_error is not None:
             raise self._start_error
 
-    async def outcome(self):
+    async def wait(self):
         return self._outcome
 
     async def aclose(self):
@@ -103,7 +103,7 @@ async def test_a_removal_that_fails_is_told_with_the_status(serve):
 
 async def test_what_can_not_be_made_is_a_status(serve):
     class Refusing:
-        async def make(self, *_, **__):
+        async def create(self, *_, **__):
             raise NotFound("No such image: x")
 
     assert (await ask(serve, Refusing())).status == 404

@@ -46,9 +46,11 @@ API = {
 
 
 def built():
-    """The routes of all routers, whatever they are made of."""
+    """The routes of all routers, except the routes that reject unsupported endpoints."""
     for module in pkgutil.iter_modules(routers.__path__, f"{routers.__name__}."):
         for name, kind in vars(import_module(module.name)).items():
+            if kind is make_unsupported_routes:
+                continue
             if re.fullmatch(r"\w+Router|make_\w+_routes", name) and kind.__module__ == module.name:
                 made = kind(**dict.fromkeys(inspect.signature(kind).parameters, Mock()))
                 yield from made if isinstance(made, list) else made.routes()

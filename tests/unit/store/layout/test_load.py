@@ -129,7 +129,7 @@ def test_names_that_move_are_told(store, load):
     (loaded,) = load(legacy())
     (two,) = load(legacy([ONE], config_of(ONE)))
     assert two.replaced == ((parse_reference("app:1"), loaded.image.id),)
-    assert store.images.references(loaded.image.id) == []
+    assert store.images.list_tags(loaded.image.id) == []
 
 
 @pytest.mark.parametrize("layers", [LAYERS, PACKED], ids=["plain", "compressed"])

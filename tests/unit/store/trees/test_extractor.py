@@ -76,7 +76,7 @@ def test_names_that_climb_stop_at_the_root(world, name, place):
         assert os.path.lexists(world / "deep" / place)
         if not name.startswith("/"):
             with pytest.raises(InvalidArgument, match="outside of the target"):
-                plain(world, member, into="/deep", refuse_climbing=True)
+                plain(world, member, into="/deep", reject_escapes=True)
 
 
 @pytest.mark.parametrize("name", ["..", "a/../..", "/.."])

@@ -59,7 +59,7 @@ class Machine:
             raise OSError(errno.ENOSPC, "no room")
         self.documents[record.task.id] = record
 
-    async def forget(self, task_id: str) -> None:
+    async def delete(self, task_id: str) -> None:
         await asyncio.sleep(0.001)
         self.documents.pop(task_id, None)
 
@@ -68,18 +68,18 @@ class Machine:
 
     async def configure(self, node: Node) -> None: ...
 
-    async def networks(self, networks) -> None:
+    async def apply_networks(self, networks) -> None:
         await asyncio.sleep(self.networks_take_s)
         self.networks_seen = networks
 
-    def controller(self, task: Task, dependencies) -> "FakeController":
+    def create_controller(self, task: Task, dependencies) -> "FakeController":
         return FakeController(self, task)
 
-    async def sweep(self, keep: frozenset[str]) -> None:
+    async def remove_orphans(self, keep: frozenset[str]) -> None:
         for task_id in self.containers.keys() - keep:
             self.remove(task_id)
 
-    async def logs(self, task: Task, options):
+    async def stream_logs(self, task: Task, options):
         lines = self.log.get(task.id, [])
         if lines is None:
             raise NotFound(f"No such container: {task.id}")
@@ -123,7 +123,7 @@ class FakeController:
         if container.exit_code:
             raise TaskExited(container.exit_code)
 
-    async def renew(self) -> None: ...
+    async def update_files(self) -> None: ...
 
     async def shutdown(self) -> None:
         container = self.machine.containers.get(self.task.id)
@@ -149,9 +149,9 @@ class CutLink:
         self.address = link.address
 
     @asynccontextmanager
-    async def session(self, hello):
+    async def open_session(self, hello):
         await self._net.pass_through()
-        async with self._link.session(hello) as messages:
+        async with self._link.open_session(hello) as messages:
             yield self._passed(messages)
 
     async def _passed(self, messages):
@@ -160,9 +160,9 @@ class CutLink:
                 await asyncio.sleep(3600)
             yield message
 
-    async def ask(self, method, question, timeout_s=0):
+    async def call(self, method, question, timeout_s=0):
         await self._net.pass_through()
-        answer = await self._link.ask(method, question)
+        answer = await self._link.call(method, question)
         if method is REPORT:  # the answer gets lost: it is done all the same
             await self._net.pass_through()
         return answer

@@ -132,7 +132,7 @@ async def test_an_end_that_no_manager_heard_of_survives_a_restart(world):
 
 
 async def test_containers_of_a_former_life_go(world):
-    await world.machine.controller(task("old"), None).prepare()
+    await world.machine.create_controller(task("old"), None).prepare()
     await world.run("t1")
     assert set(world.machine.containers) == {"t1"}
 

@@ -142,8 +142,10 @@ async def test_the_leader_declares_down_what_nobody_has_in_session():
     clock = VirtualClock()
     ready = NodeStatus(state=NodeState.READY, since_ns=clock.now_ns())
     store = await make_store(*(node(f"n{number}", status=ready) for number in range(3)))
-    here = Mock(claims=AsyncMock(return_value={"n0": ready.since_ns, "n1": ready.since_ns - 1}))
-    silent = Mock(claims=asyncio.Event().wait)
+    here = Mock(
+        list_sessions=AsyncMock(return_value={"n0": ready.since_ns, "n1": ready.since_ns - 1})
+    )
+    silent = Mock(list_sessions=asyncio.Event().wait)
     work = asyncio.ensure_future(Liveness(store, clock, lambda: [here, silent]).run())
 
     def list_down():

@@ -83,7 +83,7 @@ class Two:
 
     def ask(self, election):
         """Whether it leads."""
-        return asyncio.run(election.fetch_status()).leads
+        return asyncio.run(election.fetch_status()).is_leader
 
     def leads(self, election):
         try:
@@ -102,7 +102,7 @@ def test_the_first_that_asks_leads_and_stays(two):
     for _ in range(20):
         two.etcd.now += TTL_S / 2
         assert two.ask(two.first)
-        status = asyncio.run(two.second.status())
+        status = asyncio.run(two.second.fetch_status())
         assert (status.is_leader, status.leader, status.member) == (False, "one", "two")
 
 
@@ -130,7 +130,7 @@ def test_answers_that_are_lost_never_make_two_leaders(two):
 
 
 def test_a_written_key_whose_answer_was_lost_is_its_own(two):
-    asyncio.run(two.first.status())
+    asyncio.run(two.first.fetch_status())
     asyncio.run(two.first.resign())
     asyncio.run(two.first._ensure_lease(1.0))
     two.clients[0].loses_answers = True

@@ -59,7 +59,7 @@ def test_a_given_address_needs_not_be_the_machines():
 
 
 def test_who_joins_may_leave_it_to_the_manager():
-    assert told(TWO, detects=False).advertise == ""
+    assert told(TWO, autodetect=False).advertise == ""
 
 
 @pytest.mark.parametrize(

@@ -49,7 +49,7 @@ async def test_a_failed_one_is_restarted_on_its_own_node(swarm):
     web = await swarm.start(nodes=2, running=2, Mode=GLOBAL)
     first = web.tasks()[0]
     swarm.agents.behave = lambda task: Behaviour(runs_for_s=0 if task.id == first.id else None)
-    swarm.agents.ask(first.id)
+    swarm.agents.enqueue(first.id)
     await until(lambda: web.tasks(TaskState.FAILED))
     assert await web.until_running(2) > 4
     assert set(web.loads) == set(swarm.nodes)
