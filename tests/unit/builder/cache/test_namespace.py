@@ -36,7 +36,7 @@ class Remembering:
     async def record(self, made):
         self.made += made
 
-    def running(self):
+    def track_build(self):
         return nullcontext()
 
 
