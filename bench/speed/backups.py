@@ -1,4 +1,4 @@
-"""Time a nightly backup and its pause, beside restic alone on the same files.
+"""Time a nightly backup and its pause, compared with restic alone on the same files.
 
     scripts/bench backups [--files N] [--megabytes N] [--nights N]
 

@@ -24,7 +24,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench.speed.engines import own_place, sampan
-from bench.speed.turns import seconds
+from bench.speed.rounds import seconds
 from integration.harness import BUSYBOX, Engine, docker_cli
 
 SPAN = re.compile(r"span what='?(.+?)'? begin_s=([\d.]+) took_ms=([\d.]+)")

@@ -33,7 +33,7 @@ VIEWS = {"wide": {}, "dark": {"dark": True}, "phone": PHONE, "dark-phone": {**PH
 
 
 def read_cpu_ms(process):
-    """Return a process's processor time, with that of its ended threads."""
+    """Return a process's CPU time, with that of its ended threads."""
     return 1000 * time.clock_gettime(~process.pid << 3 | 2)  # as clock_getcpuclockid(3) makes it
 
 
@@ -47,7 +47,7 @@ def start_service(engine, number):
 
 
 def time_request(engine, served, path):
-    """Return the milliseconds of a request: by the clock, of the dashboard, of the engine."""
+    """Return the milliseconds of a request: wall-clock, of the dashboard, of the engine."""
 
     def read_all():
         return 1000 * time.perf_counter(), read_cpu_ms(served.process), read_cpu_ms(engine.process)

@@ -28,7 +28,7 @@ from pathlib import Path
 
 from bench.speed import microblog
 from bench.speed.engines import own_place, sampan
-from bench.speed.turns import order, ratio, seconds
+from bench.speed.rounds import order, ratio, seconds
 from faults.outcome import Outcome, eventually, run_clients
 from integration.harness import ROOT, SAMPAN, docker_cli
 from integration.hub.sshd import Sshd

@@ -1,9 +1,9 @@
-"""Requests through a domain, beside the same Caddy with a plain `reverse_proxy`.
+"""Requests through a domain, compared with the same Caddy with a plain `reverse_proxy`.
 
 scripts/bench domains [CADDY]     CADDY: a program in place of the installed one
 
-wrk asks by HTTPS on 16 connections, and nginx answers in a container. Beside requests a second,
-Caddy's processor time for each is given, since that varies less on a busy machine.
+wrk asks by HTTPS on 16 connections, and nginx answers in a container. Besides requests a second,
+Caddy's CPU time for each is given, since that varies less on a busy machine.
 Status 1 if a domain has become slower, or leaves too many tracking entries.
 """
 
@@ -13,7 +13,7 @@ import statistics
 import sys
 from pathlib import Path
 
-from bench.speed.turns import NOISE, order
+from bench.speed.rounds import NOISE, order
 from integration.harness import BUSYBOX, eventually
 from integration.internet.authority import WebServer
 from integration.internet.counted import HOST_MOUNTS
@@ -72,7 +72,7 @@ GOALS = {
 KNOWN_MISSES = {(DEFAULT_ROW, PLAIN_ROW): 0.44}
 
 
-def read_processor_s(pid):
+def read_cpu_s(pid):
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -87,9 +87,9 @@ def run_wrk(server, address, options):
 
 def measure(server, address, pid):
     """Return requests a second, and Caddy's microseconds for each."""
-    before_s = read_processor_s(pid)
+    before_s = read_cpu_s(pid)
     count, rate = run_wrk(server, address, "-d1s")
-    return rate, (read_processor_s(pid) - before_s) / count * 1e6
+    return rate, (read_cpu_s(pid) - before_s) / count * 1e6
 
 
 def count_entries(server):

@@ -21,7 +21,7 @@ _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid of a socket's other end
 class Figure(NamedTuple):
     """Seconds of one piece of work; for memory, MiB as `cost` alone."""
 
-    cost: float  # processor time of client, daemon, runtime and containers
+    cost: float  # CPU time of client, daemon, runtime and containers
     wall: float = 0
     client: float = 0  # its part of `cost`
     daemon: float = 0

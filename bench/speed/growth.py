@@ -1,7 +1,7 @@
 """What a full engine takes longer than an empty one: a table by number of running containers.
 
 Two engines, each in namespaces of its own. One stays empty; the other is filled in steps
-(filling.py says with what). At every step each verb runs on both in turn, and the ratio is the
+(filling.py says with what). At every step each verb runs on both alternately, and the ratio is the
 median over the rounds of full to empty. A listing is long when there is much to print: of these
 what each row adds, in percent of an empty table's time, is compared with the first step. Then the
 full engine's daemon is killed and started again, and everything is removed at once, as `system

@@ -46,7 +46,7 @@ def prepare(home):
 
 
 def time_request(visitor, path):
-    """Return the milliseconds of one request, by the clock and in processor time of the hub."""
+    """Return the milliseconds of one request, in wall-clock time and in CPU time of the hub."""
 
     def read_both():
         threads = Path(f"/proc/{visitor.hub.process.pid}/task").glob("*/schedstat")
@@ -58,7 +58,7 @@ def time_request(visitor, path):
 
 
 def time_pages(visitor, paths):
-    """Print a row for each page, and return the longest time by the clock."""
+    """Print a row for each page, and return the longest wall-clock time."""
     longest = 0
     for path in paths.split():
         first, *later = (time_request(visitor, path) for _ in range(4))
@@ -104,7 +104,7 @@ def run(home, given):
         hub.stop()
         hub.start()
         hub.get("/static/hub.css")  # waits until the pages are loaded
-        sys.stdout.write("  first ms processor  later ms processor\n")
+        sys.stdout.write("  first ms    CPU ms  later ms    CPU ms\n")
         longest = max(time_pages(mei, SIGNED_IN), time_pages(stranger, SIGNED_OUT))
         sys.stdout.write(f"longest: {longest:.0f} ms of {LIMIT_MS} allowed\n")
         faults = []

@@ -1,8 +1,8 @@
-"""How long examples/microblog takes from `docker run` to its first page, on either engine in turn.
+"""How long examples/microblog takes from `docker run` to its first page, on each engine.
 
 The image is built once, by our engine on the stand-in of python:3.14-alpine, and loaded into both
 from one file. A round types the README's command to each, asks for `/` until an answer comes, and
-follows it to the page of the login: HTTP 200. `processor` is what the application's processes took
+follows it to the page of the login: HTTP 200. `cpu` is what the application's processes took
 until then: two flask commands and gunicorn, the same on both engines.
 """
 
@@ -20,7 +20,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 
 from bench.speed.engines import own_place, sampan
-from bench.speed.turns import order, ratio, seconds
+from bench.speed.rounds import order, ratio, seconds
 from integration.harness import ROOT, UnixConnection, docker_cli
 from support.dockerd import dockerd
 
@@ -76,7 +76,7 @@ class Start:
 
     command_done: float
     first_page: float
-    processor: float
+    cpu: float
 
 
 class Client:
@@ -103,7 +103,7 @@ class Client:
         try:
             await_page()
             page_s = time.perf_counter() - begun_s
-            return Start(command_s, page_s, self._processor_s())
+            return Start(command_s, page_s, self._read_cpu_s())
         finally:
             self.run("stop", "-t", "2", NAME)
             self._await_end()
@@ -112,7 +112,7 @@ class Client:
         while self.run("ps", "-aq", "--filter", f"name=^{NAME}$"):
             time.sleep(PAUSE_S)
 
-    def _processor_s(self) -> float:
+    def _read_cpu_s(self) -> float:
         """Of the container, until now."""
         connection = UnixConnection(Path(self._host.removeprefix("unix://")))
         connection.request("GET", f"/v1.41/containers/{NAME}/stats?stream=false&one-shot=true")

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.speed.engines import own_place, sampan
-from bench.speed.turns import order, ratio, seconds
+from bench.speed.rounds import order, ratio, seconds
 from faults.outcome import Outcome, eventually, run_clients
 from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs, docker_cli
 from support.dockerd import dockerd

@@ -1,11 +1,11 @@
-"""Sampan and its peers do the same work in turn, each in namespaces and a control group of its own.
+"""Sampan and its peers do the same work alternately, each in its own namespaces and cgroup.
 
 A slow spell of the machine hits all, so the figure to quote is the median of the rounds' ratios of
 Sampan to the fastest peer: below 1 Sampan is faster or smaller. `sampan` is our own client on a
 second Sampan, as a ratio to the first.
 
 Status 1 if a workload has failed or become slower: it misses its goal, and its known ratio by more
-than the noise. Beside another version of Sampan, slower is over 1.1 times its processor time.
+than the noise. Compared with another version, slower is over 1.1 times its CPU time.
 """
 
 import argparse
@@ -20,7 +20,7 @@ from pathlib import Path
 
 from bench.speed import engines
 from bench.speed.driven import Driven, Figure, Power
-from bench.speed.turns import NOISE, order
+from bench.speed.rounds import NOISE, order
 from bench.speed.workloads import WORKLOADS, Workload
 from faults.power_cut import reboot
 from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
@@ -29,7 +29,7 @@ from support.dockerd import dockerd
 from support.programs import TOOLS
 
 PEERS = ("dockerd", "containerd store", "podman")
-SLOWER = 1.1  # the goal beside another version of Sampan
+SLOWER = 1.1  # the goal compared with another version of Sampan
 
 
 class Contestant:
@@ -153,7 +153,7 @@ def main() -> int:
     if unknown := set(options.workloads) - set(WORKLOADS):
         parser.error(f"no such workload: {', '.join(unknown)}")
     chosen = {name: WORKLOADS[name] for name in options.workloads or WORKLOADS}
-    wanted = {"other"} if options.against else {o for work in chosen.values() for o in work.beside}
+    wanted = {"other"} if options.against else {o for work in chosen.values() for o in work.peers}
     all_hold = True
     with ExitStack() as stack:
         processes = {}
@@ -164,11 +164,11 @@ def main() -> int:
             stack.callback(ask, process, "stop")
             ask(process, "start", label, group, options.against and options.against.resolve())
             processes[label] = process
-        head = "workload | processor (client, daemon) | to the fastest | clock | goal | `sampan`"
+        head = "workload | CPU (client, daemon) | CPU ratio | wall-clock, ratio | goal | `sampan`"
         print(f"| {head} |\n|{'---|' * 6}", flush=True)
         for name, work in chosen.items():
             taking_part = {
-                k: p for k, p in processes.items() if k in {"Sampan", "other", *work.beside}
+                k: p for k, p in processes.items() if k in {"Sampan", "other", *work.peers}
             }
             try:
                 figures = measure(name, taking_part, work.rounds or options.rounds)

@@ -1,7 +1,7 @@
 """What a task costs as a network grows: `scripts/bench swarm-growth 10 30 100`.
 
 For each number a swarm of three nodes on this machine gets that many services of three tasks in one
-overlay network. Printed: the time until all run, the daemons' processor seconds for each task, and
+overlay network. Printed: the time until all run, the daemons' CPU seconds for each task, and
 the manager's memory (its share, PSS). Needs root and the docker CLI; everything is removed again.
 """
 
@@ -50,7 +50,7 @@ def measure(lab: Lab, count: int) -> None:
     each_s = (sum(map(used_s, lab.nodes)) - before) / tasks
     memory = re.search(r"^Pss:\s+(\d+)", proc(manager, "smaps_rollup"), re.MULTILINE)
     megabytes = int(memory[1]) / 1000 if memory else 0
-    print(f"{tasks} tasks: {took_s:.0f} s, {each_s:.3f} processor seconds each, {megabytes:.0f} MB")
+    print(f"{tasks} tasks: {took_s:.0f} s, {each_s:.3f} CPU seconds each, {megabytes:.0f} MB")
 
 
 def running(manager: LabNode) -> int:

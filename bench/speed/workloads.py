@@ -40,12 +40,12 @@ RUN = ("run", "--rm", BUSYBOX, "true")
 class Workload(NamedTuple):
     prepare: Callable[[Driven, Path], AbstractContextManager[Callable[[], Figure]]]
     goal: float = 1.0
-    beside: tuple[str, ...] = BOTH
+    peers: tuple[str, ...] = BOTH
     judged_by: str = "cost"
     rounds: int = 0  # for those that hardly vary
     warms_up: bool = True
     known: float = 0.0
-    bound_mib: float = 0.0  # takes the goal's place beside the peers
+    bound_mib: float = 0.0  # replaces the goal in a comparison with the peers
 
 
 WORKLOADS: dict[str, Workload] = {}
@@ -64,7 +64,7 @@ def run(engine, scratch):
     yield lambda: engine.timed(*RUN)
 
 
-@workload(beside=CLIENTS)
+@workload(peers=CLIENTS)
 def run_nonet(engine, scratch):
     """the same with --network none"""
     yield lambda: engine.timed("run", "--network", "none", *RUN[1:])
@@ -91,12 +91,12 @@ def run_parallel(engine, scratch):
 
 @workload()
 def run_among_100(engine, scratch):
-    """a run beside 100 running containers"""
+    """a run while 100 containers are running"""
     with engine.sleeping(100):
         yield lambda: engine.timed(*RUN)
 
 
-@workload(beside=CLIENTS)
+@workload(peers=CLIENTS)
 def exec_true(engine, scratch):
     """exec true"""
     with engine.sleeping() as names:
@@ -122,7 +122,7 @@ def ps_50(engine, scratch):
     engine.docker("rm", *names)
 
 
-@workload(beside=("dockerd", "`sampan`"))
+@workload(peers=("dockerd", "`sampan`"))
 def compose_10(engine, scratch):
     """compose up -d of 10 services"""
     services = (f"  s{n}: {{image: '{BUSYBOX}', command: sleep 1000}}\n" for n in range(10))
@@ -189,7 +189,7 @@ def export(engine, scratch):
 
 @workload(0.9, judged_by="wall", known=1.16)
 def cp_in(engine, scratch):
-    """cp of 100 MB into a stopped container (goal: by the clock)"""
+    """cp of 100 MB into a stopped container (goal: wall-clock time)"""
     with _holding_blob(engine, scratch) as blob:
         yield lambda: engine.timed("cp", blob, "holder:/blob")
 
@@ -252,7 +252,7 @@ def buildx_copy(engine, scratch):
 
 @workload(0.5, ("dockerd", "`sampan`"), "wall", rounds=2)
 def build_large(engine, scratch):
-    """a build after one changed file among 100,000, buildx (goal: by the clock)"""
+    """a build after one changed file among 100,000, buildx (goal: wall-clock time)"""
     for number in range(100_000):
         folder = scratch / f"d{number % 50}/e{number % 5000}"
         folder.mkdir(parents=True, exist_ok=True)
@@ -342,7 +342,7 @@ def pull(engine, scratch):
 
 @workload(0.5, STORES, "wall", rounds=2, warms_up=False)
 def pull_large(engine, scratch):
-    """pull of 2 GB in 12 layers with 100,000 files, and a run of it (goal: by the clock)"""
+    """pull of 2 GB in 12 layers with 100,000 files, and a run of it (goal: wall-clock time)"""
     shared = scratch.with_name(f"sampan-bench-large-{os.getppid()}")  # by all engines' registries
     if is_first := not shared.exists():
         shared.symlink_to(scratch)
@@ -416,7 +416,7 @@ def tcp_1gb(engine, scratch):
 
 @workload(0.4, ("dockerd",), "wall", rounds=7, known=0.38)
 def boot_50(engine, scratch):
-    """from the daemon's start after a reboot until 50 ports answer (goal: by the clock)"""
+    """from the daemon's start after a reboot until 50 ports answer (goal: wall-clock time)"""
     ports = range(8100, 8150)
     options = ("--restart", "always", "--stop-signal", "KILL")
     server = (BUSYBOX, "sh", "-c", "echo hello >/tmp/index.html; exec httpd -f -h /tmp")

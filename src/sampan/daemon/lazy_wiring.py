@@ -183,11 +183,11 @@ def _make_cluster_routes(
 def _watch_swarm(core: Core, swarm: LazySwarm, recorder: Recorder) -> None:
     """Connect the recorder to the swarm, and register leader and membership checks."""
     recorder.swarm.find_view = swarm.find_view
-    leader = make_leader_watch(swarm.is_leaderless, swarm.standing, recorder.problems.open)
-    membership = make_membership_watch(swarm.standing, recorder.problems.open)
+    leader = make_leader_watch(swarm.is_leaderless, swarm.get_info, recorder.problems.open)
+    membership = make_membership_watch(swarm.get_info, recorder.problems.open)
     core.events.watches.extend([leader, membership])
     core.events.advisers.append(
-        lambda: advise_on_membership(swarm.standing(), recorder.problems.open)
+        lambda: advise_on_membership(swarm.get_info(), recorder.problems.open)
     )
 
 

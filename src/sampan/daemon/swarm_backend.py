@@ -77,7 +77,7 @@ class LazySwarm:
 
     # --- available without a swarm ----------------------------------------------------------------
 
-    def standing(self) -> SwarmInfo:
+    def get_info(self) -> SwarmInfo:
         """Return this node's swarm status, as `/info` shows it."""
         return self._wiring.api.get_info() if self._wiring else SwarmInfo()
 

@@ -138,7 +138,7 @@ class Daemon:
             host=read_machine_info(),
             count_objects=lambda: count_objects(core.containers, storage.images),
             describe_trash=core.trash.summarize,
-            swarm=self._swarm.standing,
+            swarm=self._swarm.get_info,
             count_listeners=lambda: core.events.subscriber_count,
         )
         core.background.spawn(collect_garbage(core.collector, workers), what="garbage collection")

@@ -97,9 +97,9 @@ def try_mount_calls(directory: Path) -> None:
         mounts.unmount(target)
 
 
-def try_overlay(folder: Path) -> None:
+def try_overlay(scratch: Path) -> None:
     """Mount an overlay and check that deleted files stay deleted (needs d_type and xattrs)."""
-    lower, upper, work, merged = (folder / name for name in ("lower", "upper", "work", "merged"))
+    lower, upper, work, merged = (scratch / name for name in ("lower", "upper", "work", "merged"))
     for directory in (lower, upper, work, merged, lower / "dir"):
         directory.mkdir()
     (lower / "file").touch()

@@ -40,7 +40,7 @@ async def test_networks_and_info_do_without_a_swarm(seat, made):
     networks = seat.wrap_networks(make_networks("own"))
     assert await networks.list(Filters()) == ["own"]
     assert await networks.create(NetworkCreate(Name="a", Driver="bridge")) == "own"
-    assert seat.standing().LocalNodeState == "inactive"
+    assert seat.get_info().LocalNodeState == "inactive"
     await seat.close()
     assert made == []
 
@@ -49,7 +49,7 @@ async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
     await asyncio.gather(*(seat.load_and_refresh() for _ in range(3)))
     assert (len(made), made[0].api.refresh.await_count) == (1, 3)
     made[0].start.assert_awaited_once_with()
-    assert seat.standing().LocalNodeState == "active"
+    assert seat.get_info().LocalNodeState == "active"
     networks = seat.wrap_networks(make_networks("own"))
     assert await networks.create(NetworkCreate(Name="a", Driver="overlay")) == "swarm"
     await seat.close()

@@ -198,9 +198,9 @@ def _match_parts(tree: FileTree, directory: str, parts: list[str]) -> Iterator[s
             yield path
 
 
-def _match_at_any_depth(tree: FileTree, folder: str, rest: list[str]) -> Iterator[str]:
+def _match_at_any_depth(tree: FileTree, start: str, rest: list[str]) -> Iterator[str]:
     """Match `rest` in a directory and in all below it, as `**` does; links aren't followed."""
-    resolved = resolve(tree, folder)
+    resolved = resolve(tree, start)
     if resolved is None or resolved.entry.kind is not TarKind.DIRECTORY:
         return
     if not rest:

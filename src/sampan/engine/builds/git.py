@@ -234,16 +234,16 @@ def _finalize_checkout(
     Raises SubdirMissing.
     """
     if not keep_git_dir:
-        for folder, names, files in os.walk(repository):
+        for parent, names, files in os.walk(repository):
             if ".git" in names:
-                shutil.rmtree(Path(folder, ".git"))
+                shutil.rmtree(Path(parent, ".git"))
                 names.remove(".git")
             if ".git" in files:  # a submodule's gitfile
-                Path(folder, ".git").unlink()
+                Path(parent, ".git").unlink()
     if time_s is not None:
-        for folder, names, files in os.walk(repository, topdown=False):
+        for parent, names, files in os.walk(repository, topdown=False):
             for name in (*files, *names, "."):
-                os.utime(Path(folder, name), (time_s, time_s), follow_symlinks=False)
+                os.utime(Path(parent, name), (time_s, time_s), follow_symlinks=False)
     directory = resolve_beneath(repository, subdir)
     if not directory.is_dir():
         raise SubdirMissing(subdir)

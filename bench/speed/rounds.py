@@ -1,4 +1,4 @@
-"""Figures of runs made in turn: medians, and ratios pair by pair, which noise moves least."""
+"""Figures of interleaved runs: medians, and ratios pair by pair, which noise moves least."""
 
 import statistics
 from collections.abc import Sequence
