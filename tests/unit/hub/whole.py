@@ -26,7 +26,7 @@ class WholeHub(HubThread):
         self._users = users
         self._admin = admin
         settings.setdefault("public_by_default", not settings.get("private_by_default"))
-        replaced = {"accounts.passwords.PasswordHasher": CHEAP, "web.routes.Pages": PAGES}
+        replaced = {"accounts.passwords.PasswordHasher": CHEAP, "web.routes.PageRenderer": PAGES}
         super().__init__(root, replaced, **settings)
 
     def start(self):

@@ -35,14 +35,14 @@ def test_a_password_without_memory_to_check_it_is_not_a_wrong_one():
     """In a process of its own, which gets no more memory."""
     script = """
 import resource
-from sampan.hub.accounts.passwords import NoRoomToHash, Passwords
+from sampan.hub.accounts.passwords import HashingUnavailable, Passwords
 passwords = Passwords()
 hashed = passwords.hash("correct horse")
 resource.setrlimit(resource.RLIMIT_AS, (1 << 20, resource.RLIM_INFINITY))
 for work in (lambda: passwords.verify(hashed, "correct horse"), lambda: passwords.hash("x")):
     try:
         print(work())
-    except NoRoomToHash:
+    except HashingUnavailable:
         print("no room")
 """
     assert subprocess.check_output([sys.executable, "-c", script]) == b"no room\nno room\n"

@@ -113,7 +113,7 @@ def test_forged_and_foreign_tokens(signer):
     claims = jwt.decode(good, options={"verify_signature": False})
     head, body, signature = good.split(".")
     sign = partial(jwt.encode, key=KEY, algorithm="EdDSA", headers=kid)
-    public = KEY.ensure_public_key().public_bytes_raw().hex()
+    public = KEY.public_key().public_bytes_raw().hex()
     wider = {**claims, "access": [{"type": "repository", "name": "bob/x", "actions": ["pull"]}]}
     forgeries = {
         "nothing": "",

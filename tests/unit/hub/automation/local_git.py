@@ -37,7 +37,7 @@ def init(folder, **files):
 
 
 def checkout(tmp_path):
-    places = {"folders": (tmp_path / "open",), "known_hosts": tmp_path / "known_hosts"}
+    places = {"directories": (tmp_path / "open",), "known_hosts": tmp_path / "known_hosts"}
     return Checkout(guard=AddressGuard(), workers=Workers(), **places)
 
 

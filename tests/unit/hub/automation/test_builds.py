@@ -205,7 +205,7 @@ def test_polling_builds_what_moved_and_not_what_was_there(world, repository, pol
     listed = world.read(queue.list_builds, 1)[0]
     made = sorted((build.source_ref, build.tag, build.trigger) for build in listed)
     assert made == [("main", "latest", "poll"), ("v2", "v2", "poll")]
-    assert poll.on_queued == [1]
+    assert poll.queued == [1]
     poll(61)
     assert len(states(world)) == 2
     commit = add_commit(repository, "three")

@@ -142,7 +142,7 @@ def test_links_from_before_they_knew_their_issuer_are_kept(store):
     ]
     assert [account and account.name for account in accounts] == ["anna", None, "bert"]
     rows = store.select(select(login_tables.outside_logins))
-    kept = {row.provider: (row.seen_ns, row.is_removed) for row in rows}
+    kept = {row.provider: (row.seen_ns, row.is_gone) for row in rows}
     assert kept == {"ldap": (7, True), "oidc": (7, False)}
 
 

@@ -58,8 +58,8 @@ def test_a_signature_stays_as_long_as_its_image_is_there():
     gone = signed[2].name
     waiting = signed[3].name
     rule = RetentionRule(newest=1)
-    assert going(signed, rule, present={IMAGE, OTHER, CHILD}) == ["old", gone]
-    assert going(signed, rule, present={IMAGE}) == ["old", gone, waiting]
+    assert going(signed, rule, existing={IMAGE, OTHER, CHILD}) == ["old", gone]
+    assert going(signed, rule, existing={IMAGE}) == ["old", gone, waiting]
 
 
 def test_tags_of_a_clock_that_was_ahead_push_no_newer_tag_out():

@@ -18,7 +18,7 @@ COMPANY = "ahoy-company-1"
 def slapd(tmp_path_factory):
     with Slapd(tmp_path_factory.mktemp("slapd")) as server:
         for name in ("jane.doe", "bill", "root-admin", "local", "brief"):
-            server.add_routes(name)
+            server.add(name)
         server.set_group("sailors", "jane.doe", "bill")
         yield server
 

@@ -126,7 +126,7 @@ def test_a_size_that_no_database_holds_is_refused(hub):
     assert (answer.status, answer.code) == (400, "MANIFEST_INVALID")
 
 
-@pytest.mark.parametrize(("name", "most"), [("REFERRERS_MOST", 2), ("REFERRERS_BYTES", 1700)])
+@pytest.mark.parametrize(("name", "most"), [("MAX_REFERRERS", 2), ("MAX_REFERRERS_BYTES", 1700)])
 def test_referrers_come_by_pages(hub, monkeypatch, name, most):
     monkeypatch.setattr(manifests, name, most)
     subject = descriptor(name.encode(), INDEX)

@@ -22,9 +22,9 @@ def session(tmp_path):
 
 
 def test_a_later_request_takes_over(session):
-    first = session.fetch()
+    first = session.acquire()
     session.append(first, b"one")
-    second = session.fetch()
+    second = session.acquire()
     with pytest.raises(UploadInvalid):
         session.append(first, b"lost")
     with pytest.raises(UploadInvalid):
@@ -38,7 +38,7 @@ def test_a_later_request_takes_over(session):
 
 
 def test_a_session_that_is_met_again_is_hashed_anew(session, tmp_path):
-    session.append(session.fetch(), b"before ")
+    session.append(session.acquire(), b"before ")
     again = BlobUpload("id", 1, tmp_path / "id")
     owner = again.acquire()
     assert again.size == 7
@@ -50,15 +50,15 @@ def test_a_session_that_is_met_again_is_hashed_anew(session, tmp_path):
 
 
 def test_sha512_is_checked_too(session):
-    owner = session.fetch()
+    owner = session.acquire()
     session.append(owner, b"x")
     with pytest.raises(DigestInvalid):
         session.verify(owner, "sha512:" + hashlib.sha512(b"y").hexdigest())
-    session.verify(session.fetch(), "sha512:" + hashlib.sha512(b"x").hexdigest())
+    session.verify(session.acquire(), "sha512:" + hashlib.sha512(b"x").hexdigest())
 
 
 def test_a_full_disk_leaves_the_session_where_it_stood(session):
-    owner = session.fetch()
+    owner = session.acquire()
     write = os.write
     session.append(owner, b"good")
 
@@ -77,13 +77,13 @@ def test_a_full_disk_leaves_the_session_where_it_stood(session):
 
 
 def test_a_checked_session_belongs_to_nobody_else(session):
-    owner = session.fetch()
+    owner = session.acquire()
     session.append(owner, b"x")
     session.verify(owner, digest_of(b"x"))
     assert not session.is_idle, "it would be met again by its file, as another session"
     with pytest.raises(UploadInvalid):
-        session.fetch()
+        session.acquire()
     session.reopen()
     session.path.unlink()
     with pytest.raises(UploadUnknown):
-        session.verify(session.fetch(), digest_of(b"x"))
+        session.verify(session.acquire(), digest_of(b"x"))

@@ -87,7 +87,7 @@ def _guard(hub, name):
     """Turn two-factor codes on for an account."""
     known = hub.services.second_step.codes
     account = hub.account(name)
-    code = make_totp(hub.write(known.begin, account)).generate(known._clock()).decode()
+    code = make_totp(hub.write(known.begin_setup, account)).generate(known._clock()).decode()
     hub.write(known.enable, account, code)
 
 
