@@ -26,7 +26,7 @@ class LocalVolume(Struct, frozen=True):
 
     @property
     def anonymous(self) -> bool:
-        """Whether it was created without a name; `volume prune` removes these by default."""
+        """Return whether the volume was created without a name. `volume prune` removes these."""
         return ANONYMOUS_LABEL in self.labels
 
 

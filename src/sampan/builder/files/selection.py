@@ -62,12 +62,12 @@ class SelectedSource(Struct, frozen=True):
 
     @property
     def is_filtered(self) -> bool:
-        """Whether include or exclude patterns apply to this source."""
+        """Return whether include or exclude patterns apply to this source."""
         return self.excluded is not None or self.included is not None
 
     @property
     def is_merged(self) -> bool:
-        """Whether the source's entries are merged into a destination directory."""
+        """Return whether the source's entries are merged into a destination directory."""
         return self.is_directory or bool(self.above)
 
     def entries(self, skipped: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:

@@ -106,12 +106,12 @@ class CacheOption(Struct, frozen=True):
 
     @property
     def ignores_errors(self) -> bool:
-        """Whether `ignore-error` is set, so that a failed export doesn't fail the build."""
+        """Return whether `ignore-error` is set, so that a failed export doesn't fail the build."""
         return BOOLEANS.get(self.options.get("ignore-error", ""), False)
 
     @property
     def is_max_mode(self) -> bool:
-        """Whether the steps of all stages are exported (mode=max)."""
+        """Return whether the steps of all stages are exported (mode=max)."""
         return self.options.get("mode", "min") == "max"
 
 

@@ -104,7 +104,7 @@ class ClassicProgress:
 
     @property
     def has_started(self) -> bool:
-        """Whether there is output, so that a failure can no longer become an HTTP status."""
+        """Return whether there is output, so that a failure can no longer become an HTTP status."""
         has_messages = self._started or self._queue or self._suppressed
         return bool(has_messages) or any(stage.has_buffered_failure for stage in self._stages)
 
@@ -152,7 +152,7 @@ class StageMessages:
 
     @property
     def has_buffered_failure(self) -> bool:
-        """Whether the stage has failed and still has buffered events."""
+        """Return whether the stage has failed and still has buffered events."""
         return self.failed and bool(self._buffer)
 
     async def ready(self) -> None:

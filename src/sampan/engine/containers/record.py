@@ -90,7 +90,7 @@ class RunState(Struct, frozen=True):
 
     @property
     def running(self) -> bool:
-        """Whether the container has a process, or is between two runs of a restart policy.
+        """Return whether the container has a process, or is between two runs of a restart policy.
 
         In both cases clients may stop the container, but not remove it.
         """

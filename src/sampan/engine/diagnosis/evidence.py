@@ -91,7 +91,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
     @property
     def serves_no_port(self) -> bool:
-        """Whether the container has had time to start, and serves no published port."""
+        """Return whether the container has had time to start, and serves no published port."""
         if self.listening is None or not self.published:
             return False
         if self.listening.reachable & self.published.keys():
@@ -102,7 +102,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
     @property
     def has_failed(self) -> bool:
-        """Whether there is a failure that a likely cause may explain."""
+        """Return whether there is a failure that a likely cause may explain."""
         if self.symptom.kind is not SymptomKind.NONE:
             return True
         health = self.container.state.health

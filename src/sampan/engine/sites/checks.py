@@ -80,12 +80,12 @@ class SiteProbeResult(Struct, frozen=True):
 
     @property
     def is_healthy(self) -> bool:
-        """Whether the response is acceptable for a front page: any status below 500."""
+        """Return whether the response is acceptable for a front page: any status below 500."""
         return 0 < self.status < 500
 
     @property
     def passes_check(self) -> bool:
-        """Whether the response is acceptable for a configured check path: 2xx or 3xx."""
+        """Return whether the response is acceptable for a configured check path: 2xx or 3xx."""
         return 200 <= self.status < 400
 
 

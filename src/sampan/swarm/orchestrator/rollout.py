@@ -42,7 +42,7 @@ IN_PROGRESS_STATES = frozenset({"updating", "rollback_started"})
 ROLLBACK_STATES = frozenset({"rollback_started", "rollback_paused"})
 
 StatusTransition = Callable[[Service, int], Service | None]
-"""What a service becomes at a moment; None: it stays as it is."""
+"""Computes the next state of a service at a given time, or None if it is unchanged."""
 
 
 def _with_status(service: Service, now_ns: int, state: str, message: str) -> Service:

@@ -177,7 +177,7 @@ class DetachScanner:
 
     @property
     def is_enabled(self) -> bool:
-        """Whether there is a detach key sequence to watch for."""
+        """Return whether there is a detach key sequence to watch for."""
         return bool(self._sequence)
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:
