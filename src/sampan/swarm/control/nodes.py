@@ -28,7 +28,7 @@ FILTERS = ("id", "label", "membership", "name", "node.label", "role")
 ROLES = frozenset({"worker", "manager"})
 AVAILABILITIES = frozenset({"active", "pause", "drain"})
 MEMBERSHIPS = frozenset({"accepted", "pending"})
-# Etcd refuses to remove a member for some seconds after another has joined.
+# etcd refuses to remove a member for some seconds after another has joined.
 DEMOTION_TIMEOUT_S = 20.0
 
 
