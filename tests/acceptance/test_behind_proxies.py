@@ -58,7 +58,7 @@ def user(front, squid, tmp_path, monkeypatch):
         yield Client("sampan", engine.host, engine.home / "user")
 
 
-def test_the_main_job_behind_nginx_and_squid(user, front, tmp_path):
+def test_the_main_workflow_works_behind_nginx_and_squid(user, front, tmp_path):
     def list_manifest_methods():
         return [method for method, target, *_ in front.read_requests() if "/manifests/" in target]
 

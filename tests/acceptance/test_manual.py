@@ -89,7 +89,7 @@ def test_the_commands_succeed(story, tmp_path):
     assert remains(tmp_path, tag_of(tmp_path / "data"), set(), set()) == []
 
 
-def test_every_page_with_commands_is_in_a_story():
+def test_every_page_with_commands_is_covered_by_a_scenario():
     paths = [path for path in (ROOT / "docs").rglob("*.md") if path.parent.name != "internals"]
     pages = [str(path.relative_to(ROOT)) for path in paths]
     told = {page for story in STORIES.values() for page in story}

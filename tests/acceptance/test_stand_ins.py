@@ -20,14 +20,14 @@ def test_help_names_every_stand_in():
     assert {image.partition(":")[0] for image in IMAGES} <= set(names)
 
 
-def test_a_name_without_a_recipe_is_told_the_others():
+def test_an_unknown_image_name_lists_the_available_recipes():
     shown = run(OFFLINE_IMAGES, "nosuch:1")
     assert shown.returncode == 1
     assert "no recipe for nosuch:1" in shown.stderr
     assert "postgres" in shown.stderr
 
 
-def test_a_variable_may_be_in_a_file(tmp_path):
+def test_an_environment_variable_can_be_read_from_a_file(tmp_path):
     secret = tmp_path / "secret"
     secret.write_text("a b\n")
     script = f'. {SHARED}; read_files A B C; echo "$A|$B|${{C:-}}|${{A_FILE:-}}"'

@@ -20,7 +20,7 @@ def test_every_row_has_tests_with_both_clients():
     assert {row: counts for row, counts in rows.items() if "missing" in counts} == {}
 
 
-def test_what_stands_for_a_row_is_a_test_or_a_row_with_tests():
+def test_a_substitute_for_a_row_is_a_test_or_a_row_with_tests():
     rows = read_rows().keys()
     assert rows >= STANDS_FOR.keys()
     for row, proofs in STANDS_FOR.items():

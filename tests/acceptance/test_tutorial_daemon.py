@@ -9,7 +9,7 @@ from acceptance.table import row
 
 
 @row("B11")
-def test_version_in_a_line(client):
+def test_version_prints_one_line(client):
     """As ever, but for the name of the program that says it; Debian adds to Docker's number."""
     shown = client.run("docker -v")
     assert re.fullmatch(r"(Docker|Sampan) version \d+\.\d+\.\d+\S*(, build \S+)?\n", shown), shown

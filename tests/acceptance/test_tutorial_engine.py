@@ -86,7 +86,7 @@ def _built(shown, steps, name):
 
 
 @row("B29")
-def test_a_build_without_a_context_says_what_is_missing(client):
+def test_a_build_without_a_context_reports_what_is_missing(client):
     shown = client.run(f"docker build --tag {MONGODB}", folder=FILES / "mongodb", status=1)
     program = client.name
     assert f"{program}: '{program} build' requires 1 argument\n" in shown
@@ -94,7 +94,7 @@ def test_a_build_without_a_context_says_what_is_missing(client):
 
 
 @row("B27", "B44")
-def test_dockerfiles_that_are_broken_in_a_line(client):
+def test_dockerfiles_with_an_invalid_line(client):
     for name, line, word in (("mongodb", 8, "7F0CEB10"), ("application", 10, "PYTHON3-PIP")):
         shown = client.run("docker build --tag it .", folder=FILES / f"{name}-as-printed", status=1)
         assert f"dockerfile parse error on line {line}: unknown instruction: {word}" in shown
@@ -124,7 +124,7 @@ def test_images_are_listed(client):
 
 
 @row("B31")
-def test_mongodb_runs_with_a_command_of_its_own(client):
+def test_mongodb_runs_with_a_custom_command(client):
     shown = client.run(
         f"docker run -d -p 27017:27017 -p 28017:28017 --name mongodb {MONGODB} "
         "mongod --rest --httpinterface"
@@ -151,7 +151,7 @@ def test_mongodb_s_page(client):
 
 
 @row("B28")
-def test_a_volume_without_a_name(client):
+def test_anonymous_volume(client):
     (name,) = client.run("docker volume ls -q").split()
     (mount,) = json.loads(client.inspect("mongodb", "json .Mounts")[0])
     assert (mount["Name"], mount["Destination"]) == (name, "/data/db")
@@ -297,7 +297,7 @@ def test_addresses_of_several_containers(client, subnet, monkeypatch):
 
 
 @row("B28")
-def test_what_mongodb_keeps_outlives_its_container(client):
+def test_mongodb_data_outlives_its_container(client):
     (name,) = client.run("docker volume ls -q").split()
     client.run("docker rm -f mongodb")
     assert client.run("docker volume ls -q").split() == [name]
@@ -321,7 +321,7 @@ def test_a_second_tag_of_the_repository(client, public):
 
 
 @row("B55")
-def test_compose_is_there(client):
+def test_compose_is_available(client):
     shown = client.run("docker-compose version")
     assert re.match(r"Docker Compose version (v?\d+\.\d+|dev)", shown)
 

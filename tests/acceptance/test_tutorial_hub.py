@@ -51,7 +51,7 @@ def _user(client, name):
 
 
 @row("B38", "B43")
-def test_a_registry_s_name_is_part_of_an_image_s(client, yard, hub):
+def test_the_registry_host_is_part_of_the_image_name(client, yard, hub):
     name = f"{hub}/{OWNER}/{NAME}"
     client.run("docker pull busybox")
     client.run(f"docker tag busybox {name}:first")
@@ -122,7 +122,7 @@ def test_a_team_s_private_repository(client, yard, hub):
 
 
 @row("B35")
-def test_a_push_is_announced(client, receiver, hub):
+def test_a_push_triggers_a_webhook(client, receiver, hub):
     client.run(f"docker tag busybox {hub}/{OWNER}/{NAME}:second")
     client.run(f"docker push {hub}/{OWNER}/{NAME}:second")
     (payload,) = receiver.wait_for(1)
@@ -132,7 +132,7 @@ def test_a_push_is_announced(client, receiver, hub):
 
 
 @row("B34", "B35", "B37")
-def test_a_change_of_the_source_becomes_an_image(client, yard, receiver, hub):
+def test_a_source_change_triggers_an_automated_build(client, yard, receiver, hub):
     """The repository is linked to git; every push is built, pushed and announced."""
     rules = [{"source": "main", "docker_tag": "latest"}]
     source = yard.repository(

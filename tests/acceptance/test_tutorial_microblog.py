@@ -183,7 +183,7 @@ def test_the_container_serves_the_site(client):
 
 
 @row("A12", "A06", "A14")
-def test_stop_ends_site_and_what_it_stored(client):
+def test_stop_shuts_down_the_site_and_discards_its_data(client):
     sign_in(client.port(8000), "susan", register=True)
     short = client.run("docker ps -q").strip()
     assert re.fullmatch("[0-9a-f]{12}", short)
@@ -193,7 +193,7 @@ def test_stop_ends_site_and_what_it_stored(client):
 
 
 @row("A13", "A14")
-def test_settings_in_the_environment_and_nothing_kept(client):
+def test_settings_come_from_the_environment_and_no_data_persists(client):
     serve(client, SETTINGS)
     lines = client.run("docker exec microblog env").splitlines()
     environment = dict(line.split("=", 1) for line in lines)
@@ -218,7 +218,7 @@ def test_mysql_with_a_root_password_of_its_own(client):
 
 
 @row("A16", "A17")
-def test_the_second_build_begins_at_what_changed(client, source):
+def test_the_second_build_is_cached_up_to_the_changed_step(client, source):
     (source / "Dockerfile").write_text(read_dockerfile())
     shutil.copy(ROOT / "examples/microblog/boot.sh", source / "boot.sh")
     old = client.run("docker images -q microblog").strip()
@@ -268,7 +268,7 @@ def test_the_link_is_in_hosts_and_environment(client):
 
 
 @row("A14")
-def test_what_mysql_has_outlives_the_site(client):
+def test_mysql_data_outlives_the_site_container(client):
     client.run("docker stop microblog")
     name = serve(client, WITH_MYSQL)
     sign_in(client.port(8000), "ann")
@@ -308,7 +308,7 @@ def test_the_whole_site_with_search(client):
 
 
 @row("A15")
-def test_mysql_says_that_it_is_healthy(client):
+def test_mysql_reports_healthy(client):
     poll(lambda: client.run("docker ps --filter name=mysql"), "(healthy)")
 
 
@@ -328,7 +328,7 @@ def test_the_log_has_the_traceback_of_a_failed_request(client):
 
 
 @row("A15")
-def test_the_volume_of_mysql_stays(client):
+def test_the_mysql_volume_is_retained(client):
     (volume,) = client.run("docker volume ls -q").split()
     client.run("docker rm mysql")
     assert client.run("docker volume ls -q").split() == [volume]
@@ -338,7 +338,7 @@ def test_the_volume_of_mysql_stays(client):
 
 
 @row("A24")
-def test_an_account_is_made_on_the_pages(public, account):
+def test_an_account_is_created_in_the_web_ui(public, account):
     page = Browser(public.port).submit("/signup", name=account, password=PASSWORD)
     assert account in page
 
@@ -351,14 +351,14 @@ def test_login_on_a_terminal(client, account):
 
 
 @row("A26")
-def test_a_second_name(client, account):
+def test_the_image_gets_a_second_tag(client, account):
     assert client.run(f"docker tag microblog:latest {account}/microblog:latest") == ""
     images = client.list_images()
     assert images[f"{account}/microblog:latest"] == images["microblog:latest"]
 
 
 @row("A27", "A25")
-def test_push_is_for_who_is_logged_in(client, public, account):
+def test_push_requires_login(client, public, account):
     shown = client.run(f"docker push {account}/microblog:latest")
     done = re.findall(r"^(\w{12}): (?:Pushed|Mounted from .+)$", shown, re.MULTILINE)
     layers = json.loads(client.inspect("microblog:latest", "json .RootFS.Layers")[0])
@@ -374,7 +374,7 @@ def test_push_is_for_who_is_logged_in(client, public, account):
 
 
 @row("A28", "A29", "A21")
-def test_others_pull_and_run_it(cli, second_machine, account):
+def test_other_users_pull_and_run_the_image(cli, second_machine, account):
     other = Client(cli, second_machine.host, second_machine.home / "user")
     assert f"{account}/microblog" in other.run("docker search microblog")
     shown = other.run(f"docker pull {account}/microblog:latest")

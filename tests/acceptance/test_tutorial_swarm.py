@@ -129,7 +129,7 @@ def test_a_second_manager_needs_another_token(cluster):
 
 
 @row("B19")
-def test_node_ls_shows_who_leads_and_who_follows(cluster):
+def test_node_ls_shows_the_leader_and_the_followers(cluster):
     until(lambda: cluster.run("docker node ls --format '{{.Status}}'").split() == ["Ready"] * 3)
     until(lambda: "Reachable" in cluster.run("docker node ls"))
     header, *rows = cluster.run("docker node ls").splitlines()

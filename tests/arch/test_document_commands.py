@@ -127,7 +127,7 @@ def _parse_only(monkeypatch, tmp_path):
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_commands_are_there(path):
+def test_documented_commands_exist(path):
     assert [*list_complaints(*shell(path))] == []
 
 

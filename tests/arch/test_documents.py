@@ -37,7 +37,7 @@ def _anchors(path):
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_links_lead_somewhere(path):
+def test_links_are_not_broken(path):
     for link in _LINK.findall(_prose(path)):
         if re.match(r"[a-z]+:", link):
             continue
@@ -100,7 +100,7 @@ def test_every_library_has_one_line():
         assert len(lines) == 1, f"{requirement}: {lines}"
 
 
-def test_defences_name_code_and_tests_that_are_there():
+def test_documented_defences_reference_existing_code_and_tests():
     text = (ROOT / "docs" / "internals" / "threats.md").read_text()
     entries = re.split(r"^- \*\*", text, flags=re.MULTILINE)[1:]
     assert entries
@@ -120,7 +120,7 @@ def test_the_page_of_settings_is_up_to_date_and_its_examples_are_right():
         parse_json_value(kind, example)
 
 
-def test_python_3_6_of_old_images_understands_the_examples():
+def test_the_examples_are_compatible_with_python_3_6():
     sources = [*(ROOT / "examples").rglob("*.py")]
     assert {path.parent.name for path in sources} >= {"cloud-native-app", "microblog"}
     for path in sources:

@@ -49,7 +49,7 @@ def helps(pages):
     return pages["collect_help"]()
 
 
-def test_each_command_that_docker_lacks_shows_two_examples(pages, helps):
+def test_each_sampan_specific_command_shows_two_examples(pages, helps):
     ours = [words for words in helps if words and not is_dockers(words)]
     assert {("backup", "ls"), ("daemon",), ("hub", "user", "add"), ("job",)} <= set(ours)
     for words in ours:
@@ -60,7 +60,7 @@ def test_each_command_that_docker_lacks_shows_two_examples(pages, helps):
         assert any(f" {EXTRA_NAMES.get(name, name)} " in f"{line} " for line in commands), name
 
 
-def test_the_grammar_takes_each_example():
+def test_the_parser_accepts_each_example():
     for name, lines in read_examples().items():
         assert all(line.startswith("# ") for line in lines[::2]), name
         commands = lines[1::2]
@@ -83,7 +83,7 @@ def test_all_examples_and_labels_are_shown(helps):
     assert [name for name in LABEL_TEXTS if f"\n  {PREFIX}{name}=" not in everything] == []
 
 
-def test_no_line_of_a_lesson_looks_like_a_flag(pages):
+def test_no_line_of_example_or_label_help_looks_like_a_flag(pages):
     for name in {*read_examples(), *LABELS_BY_COMMAND}:
         assert pages["FLAG"].findall(format_help_sections(name)) == [], name
 

@@ -35,7 +35,7 @@ def list_labels(source):
     return {label.rstrip(".") for label in labels}
 
 
-def test_the_code_reads_no_label_that_the_table_lacks():
+def test_every_label_that_the_code_reads_is_in_the_table():
     read = set()
     for path in (ROOT / "src" / "sampan").rglob("*"):
         if path.suffix in {".py", ".html"}:
@@ -58,7 +58,7 @@ def test_a_label_in_the_code_is_found(code, label):
     assert list_labels(f"from sampan.wire.extensions.labels import PREFIX\n{code}") == {label}
 
 
-def test_each_label_has_a_text():
+def test_each_label_has_a_description():
     explained = {PREFIX + name for name in LABEL_TEXTS | INTERNAL_LABELS}
     assert explained == KNOWN_LABELS.keys(), "explain it in cli/commands/help/label_texts.py"
 

@@ -20,7 +20,7 @@ def run_process(folder, *flags):
     return subprocess.run(words, cwd=folder, env=plain, capture_output=True, text=True, check=False)
 
 
-def test_processes_take_every_test_once_and_leave_together_what_shares_a_lab(tmp_path):
+def test_workers_run_every_test_once_and_group_tests_that_share_a_lab(tmp_path):
     lab = "tests/integration/swarm/one_manager"
     units = ["tests/unit/test_a.py", "tests/unit/test_b.py"]
     labs = [f"{lab}/test_a.py", f"{lab}/test_b.py"]
@@ -48,13 +48,13 @@ def test_processes_take_every_test_once_and_leave_together_what_shares_a_lab(tmp
         ("import warnings; warnings.warn('old')", 1),
     ],
 )
-def test_a_process_fails_with_a_file_that_it_takes(tmp_path, text, status):
+def test_a_worker_fails_if_one_of_its_files_fails(tmp_path, text, status):
     (tmp_path / "test_it.py").write_text(text)
     done = run_process(tmp_path)
     assert done.returncode == status, done.stdout
 
 
-def test_a_change_has_the_tests_of_its_module_and_of_those_that_use_it(tmp_path):
+def test_a_change_selects_the_tests_of_its_module_and_its_importers(tmp_path):
     files = {
         "src/sampan/store/blobs.py": "",
         "src/sampan/engine/pull.py": "from sampan.store import blobs",

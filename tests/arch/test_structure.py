@@ -17,7 +17,7 @@ RIDDLE = re.compile(r"(What|Of|By|With|As|Those|Until|Its|Their|Whether|Who|Whic
 EXCEPTIONS: dict[str, str] = {}
 
 
-def test_files_and_functions_keep_the_size_rules():
+def test_files_and_functions_are_within_the_size_limits():
     assert len(SOURCES) > 50
     long = {}
     for source in SOURCES:
@@ -28,13 +28,13 @@ def test_files_and_functions_keep_the_size_rules():
     assert EXCEPTIONS.keys() <= {name for source in SOURCES for name in source.sizes}
 
 
-def test_modules_say_what_they_are_and_packages_no_more():
+def test_modules_have_docstrings_and_package_inits_have_nothing_else():
     assert [source.name for source in SOURCES if not source.has_docstring] == []
     packages = [source for source in SOURCES if source.name.endswith("/__init__.py")]
     assert [source.name for source in packages if source.statements > 1] == []
 
 
-def test_folders_are_easy_to_scan():
+def test_directories_are_easy_to_scan():
     folders = Counter(source.name.rpartition("/")[0] for source in SOURCES)
     assert {name: files for name, files in folders.items() if files > FOLDER_FILES} == {}
 
@@ -44,7 +44,7 @@ def test_a_public_class_name_has_one_meaning():
     assert [name for name, count in names.items() if count > 1] == []
 
 
-def test_docstrings_begin_with_a_verb_or_name_their_thing():
+def test_docstrings_begin_with_a_verb_or_a_noun_phrase():
     assert [text for source in SOURCES for text in source.docstrings if RIDDLE.match(text)] == []
 
 
@@ -60,7 +60,7 @@ def _imported(source, modules):
     return (imported & modules) - {source.module}
 
 
-def test_imports_make_no_circle():
+def test_there_are_no_import_cycles():
     """A module that is only needed for its types ties the two together all the same."""
     modules = frozenset(source.module for source in SOURCES)
     graph = {source.module: _imported(source, modules) for source in SOURCES}

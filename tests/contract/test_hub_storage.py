@@ -59,7 +59,7 @@ def read(driver, digest, start, end):
         return received
 
 
-def test_what_was_put_is_read_back_in_parts(driver, tmp_path):
+def test_a_stored_blob_is_read_back_in_ranges(driver, tmp_path):
     digest = put(driver, tmp_path, b"0123456789")
     assert driver.find_size(digest) == 10
     assert read(driver, digest, 0, 10) == b"0123456789"
@@ -69,7 +69,7 @@ def test_what_was_put_is_read_back_in_parts(driver, tmp_path):
     assert path is None or path.read_bytes() == b"0123456789"
 
 
-def test_empty_and_twice(driver, tmp_path):
+def test_empty_blob_and_repeated_put(driver, tmp_path):
     empty = put(driver, tmp_path, b"")
     assert driver.find_size(empty) == 0
     put(driver, tmp_path, b"twice")
@@ -77,7 +77,7 @@ def test_empty_and_twice(driver, tmp_path):
     assert read(driver, digest, 0, 5) == b"twice"
 
 
-def test_what_is_removed_is_missing_and_may_be_removed_again(driver, tmp_path):
+def test_a_removed_blob_is_missing_and_removal_is_idempotent(driver, tmp_path):
     digest = put(driver, tmp_path, b"gone")
     driver.remove(digest)
     driver.remove(digest)
@@ -105,7 +105,7 @@ def test_large_blob(driver, tmp_path):
     assert read(driver, digest, PART_BYTES - 2, PART_BYTES + 4) == content[-6:]
 
 
-def test_clients_are_sent_to_the_bucket(s3, s3_endpoint, tmp_path):
+def test_clients_are_redirected_to_the_bucket(s3, s3_endpoint, tmp_path):
     """The address works without credentials; what has no address is sent by the hub."""
     content = bytes(range(256))
     with RunningRegistry(tmp_path, storage=s3, redirects=True) as hub:
@@ -121,7 +121,7 @@ def test_clients_are_sent_to_the_bucket(s3, s3_endpoint, tmp_path):
         assert hub.call("GET", f"/v2/team/app/blobs/{hub.push_blob(content)}").body == content
 
 
-def test_an_upload_has_more_pieces_than_a_page_of_a_list(s3, tmp_path):
+def test_an_upload_can_have_more_chunks_than_one_listing_page(s3, tmp_path):
     """S3's pages have a thousand; here they have two."""
     events = s3._client.meta.events
     event = "provide-client-params.s3.ListObjectsV2"
@@ -144,7 +144,7 @@ def test_an_unreachable_store_is_unavailable(monkeypatch):
             driver.find_size(digest_of(b""))
 
 
-def test_a_registry_serves_from_it(driver, tmp_path):
+def test_a_registry_serves_from_the_storage_backend(driver, tmp_path):
     root = tmp_path / "hub"
     root.mkdir()
     with RunningRegistry(root, storage=driver) as hub:

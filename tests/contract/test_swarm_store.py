@@ -64,7 +64,7 @@ async def on_etcd(folder):
         yield store
 
 
-async def test_what_one_manager_has_confirmed_is_true_on_the_next_after_a_refresh(tmp_path):
+async def test_a_confirmed_write_is_visible_on_another_manager_after_a_refresh(tmp_path):
     async with etcd_member(tmp_path, "one", "two") as (first, two):
         for number in range(50):
             item = await add(first, f"n{number}")
@@ -72,7 +72,7 @@ async def test_what_one_manager_has_confirmed_is_true_on_the_next_after_a_refres
             assert find_stored(two, item) is not None
 
 
-async def test_two_managers_that_lead_at_once_make_each_task_of_a_job_once(tmp_path):
+async def test_two_simultaneous_leaders_create_each_job_task_once(tmp_path):
     mode = ServiceMode(ReplicatedJob=ReplicatedJobMode(MaxConcurrent=4, TotalCompletions=4))
     async with etcd_member(tmp_path, "one", "two") as (first, two), background_tasks() as leading:
         for store in (first, two):
@@ -114,7 +114,7 @@ def update(item, **spec):
     return Update(replace(item, spec=replace(item.spec, **spec)))
 
 
-async def test_what_is_created_is_in_the_replica_with_its_version(store):
+async def test_a_created_object_is_in_the_replica_with_its_version(store):
     item = config("one", "text")
     revision = await store.apply(Create(item))
     stored = find_stored(store, item)
@@ -137,7 +137,7 @@ async def test_an_update_needs_the_version_that_was_read(store):
     assert find_stored(store, first) == second
 
 
-async def test_what_is_removed_is_gone_and_its_name_free(store):
+async def test_removal_deletes_the_object_and_frees_its_name(store):
     item = await add(store, "one")
     await store.apply(Remove(item))
     assert find_stored(store, item) is None
@@ -210,7 +210,7 @@ async def test_watchers_see_each_transaction_once_and_in_order(store):
     assert store.tables.revision == revisions[-1]
 
 
-async def test_of_two_writers_of_one_version_one_wins(store):
+async def test_only_one_of_two_writers_of_the_same_version_succeeds(store):
     there = await add(store, "one")
     outcomes = await asyncio.gather(
         *(store.apply(update(there, Data=str(number))) for number in range(8)),
@@ -222,7 +222,7 @@ async def test_of_two_writers_of_one_version_one_wins(store):
     assert find_stored(store, there).spec.Data == str(won[0])
 
 
-async def test_of_two_that_take_a_name_one_wins(store):
+async def test_only_one_of_two_writers_of_the_same_name_succeeds(store):
     outcomes = await asyncio.gather(
         *(store.apply(Create(config("one"))) for _ in range(8)), return_exceptions=True
     )
@@ -241,12 +241,12 @@ async def test_a_large_transaction_and_its_lookups(store):
     assert store.max_changes >= 300
 
 
-async def test_nothing_to_change_is_no_transaction(store):
+async def test_an_empty_change_list_creates_no_transaction(store):
     before = store.tables.revision
     assert await store.apply() == before
 
 
-async def test_objects_come_back_as_they_were(store):
+async def test_objects_round_trip_unchanged(store):
     address = model.VirtualIP(network_id="n", addr="10.0.0.2/24")
     spec = ServiceSpec(Name="web", Labels={"a": "b/ü"})
     endpoint = model.ServiceEndpoint(virtual_ips=(address,))

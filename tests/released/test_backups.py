@@ -63,7 +63,7 @@ def test_a_release_fails_to_restore_a_new_backup_before_it_creates_anything(comm
         assert list_states(engine) == {"site": "running"}
 
 
-def test_the_first_release_s_dumps_do_not_end_in_silence(tmp_path):
+def test_dumps_configured_in_the_first_release_do_not_stop_silently(tmp_path):
     with Upgraded("42acd119").running() as engine:
         source = make_repository(tmp_path)
         (tmp_path / "Dockerfile").write_text(

@@ -11,7 +11,7 @@ def list_offers(program):
     return set(subprocess.check_output(command, text=True).splitlines())
 
 
-def test_every_released_command_and_flag_is_still_there():
+def test_every_released_command_and_flag_still_exists():
     released = list_offers(find_program(RELEASES[-1]))
     assert {"run --rm", "compose up --rolling", "hub user add --admin"} <= released
     assert released - list_offers(SAMPAN) == set()

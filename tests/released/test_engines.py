@@ -67,7 +67,7 @@ def write_project(folder, word):
 
 
 @pytest.mark.parametrize("commit", mark_older_as_slow(RELEASES))
-def test_the_data_and_the_client_of_a_release_work_with_today_s_engine(commit, tmp_path):
+def test_the_data_and_the_client_of_a_release_work_with_the_current_engine(commit, tmp_path):
     with Upgraded(commit).running() as engine:
         old = engine.old
         address = f"127.0.0.1:{find_free_port()}"
@@ -143,7 +143,7 @@ def check_client(engine, folder):
 
 
 @pytest.mark.parametrize("commit", WITH_BACKUPS)
-def test_backups_trash_snapshots_jobs_and_history_of_a_release_are_there(commit, tmp_path):
+def test_backups_trash_snapshots_jobs_and_history_survive_an_upgrade(commit, tmp_path):
     with Upgraded(commit).running() as engine:
         old = engine.old
         new = engine.new
@@ -179,7 +179,7 @@ def test_backups_trash_snapshots_jobs_and_history_of_a_release_are_there(commit,
 
 
 @pytest.mark.parametrize("commit", mark_older_as_slow(RELEASES))
-def test_the_swarm_of_a_release_goes_on(commit):
+def test_a_swarm_keeps_working_after_an_upgrade(commit):
     with Upgraded(commit).running() as engine:
         old = engine.old
         at = f"127.0.0.1:{find_free_port()}"

@@ -18,7 +18,7 @@ def copy(source, target, *flags):
 
 
 @pytest.mark.parametrize("commit", mark_older_as_slow(RELEASES))
-def test_the_accounts_and_images_of_a_released_hub_are_there(commit, tmp_path, monkeypatch):
+def test_hub_accounts_and_images_survive_an_upgrade(commit, tmp_path, monkeypatch):
     (tmp_path / "layer.tar").write_bytes(make_tar({"file": b"kept"}))
     hub = hubs.Hub(tmp_path / "hub", "--log-level", "info")
     image = f"docker://{hub.address}/captain/app:1"

@@ -115,7 +115,7 @@ def test_ecs_task_definitions_are_valid(path):
 
 
 @pytest.mark.parametrize("target", ["kubernetes", "ecs"])
-def test_the_full_stack_is_as_it_was(target):
+def test_the_full_stack_matches_the_golden_files(target):
     words = ["--to", target, "--report", "json"]
     _, out, errors = convert("61-full-stack", *words)
     report = json.dumps(json.loads(errors), indent=2) + "\n"
@@ -129,7 +129,7 @@ def test_the_full_stack_is_as_it_was(target):
         assert text == (GOLDEN / name).read_text()
 
 
-def test_strict_tells_by_its_status():
+def test_strict_mode_reports_through_the_exit_status():
     minimal = "01-minimal"
     stack = "61-full-stack"
     strict = ["--to", "kubernetes", "--strict"]
@@ -155,7 +155,7 @@ def test_files_go_into_a_directory_and_secrets_are_for_their_owner_only(tmp_path
     assert (place / "jwt-secret.yaml").stat().st_mode & 0o777 == 0o600
 
 
-def test_wrong_words_are_refused():
+def test_invalid_arguments_are_refused():
     for words, wanted, said in ((["--to", "nomad"], 125, "kubernetes, ecs"), ([], 1, "--to")):
         status, _, errors = convert("01-minimal", *words)
         assert (status, said in errors) == (wanted, True)

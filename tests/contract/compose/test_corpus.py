@@ -71,7 +71,7 @@ LISTED = ["12-dot-env", "29-override-file", "35-extends-other-file"]
 
 
 @pytest.mark.parametrize("flags", LISTS + RAW)
-def test_lists_hold_what_docker_compose_lists(flags):
+def test_listings_match_docker_compose(flags):
     """Go prints its maps in any order: the lines count."""
     for case in map(Case, LISTED):
         expected = read(case.real("config", *flags.split()))[0]
@@ -79,7 +79,7 @@ def test_lists_hold_what_docker_compose_lists(flags):
         assert sorted(out.splitlines()) == sorted(expected.splitlines())
 
 
-def test_what_is_printed_loads_as_the_same_project(tmp_path):
+def test_printed_config_loads_as_the_same_project(tmp_path):
     first = read(Case("61-full-stack").ours("compose", "config"))[0]
     (tmp_path / "compose.yaml").write_text(first)
     assert read(Case(tmp_path).ours("compose", "config"))[0] == first

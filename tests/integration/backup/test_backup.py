@@ -142,7 +142,7 @@ def webhook():
         server.shutdown()
 
 
-def test_a_new_engine_finds_the_lost_one_s_backups(shop):
+def test_a_new_engine_finds_the_backups_of_a_lost_engine(shop):
     assert "Paused project shop" in shop.first
     lost = shop.project.rename(shop.project.with_name("lost"))
     repository = shutil.copytree(shop.repository, shop.repository.with_name("copy"))
@@ -206,7 +206,7 @@ def test_a_kill_leaves_nothing_paused(shop, victim):
     wait_until(lambda: shop.read_state()["failure"], "no failure is stored")
 
 
-def test_the_restore_test_stays_apart_and_is_cleaned_up_after_a_kill(shop):
+def test_the_restore_test_is_isolated_and_is_cleaned_up_after_a_kill(shop):
     before = shop.list_objects()
     with shop.points.hold(StoppingPoint.STARTING) as hold:
         client = shop.start("backup", "test")
@@ -228,7 +228,7 @@ def test_the_restore_test_stays_apart_and_is_cleaned_up_after_a_kill(shop):
     assert shop.list_objects() == before
 
 
-def test_failures_are_reported_and_the_schedule_saves_forgets_and_tests(shop, webhook):
+def test_failures_are_reported_and_the_schedule_backs_up_prunes_and_tests(shop, webhook):
     address, calls = webhook
     shop.run("touch /one/broken")
     words = ("backup", "--webhook", address, "--keep", "last=1")

@@ -20,7 +20,7 @@ def rewrite_image(repository):
     (repository / "snapshots" / image["id"]).unlink()
 
 
-def test_a_copy_restores_and_is_kept_and_a_lost_part_shows(engine, tmp_path):
+def test_a_copied_backup_restores_and_is_kept_and_a_missing_part_is_reported(engine, tmp_path):
     engine.run_script("echo paid >/d/invoice", "-vbooks:/d")
     engine.sampan("backup")
     (first,) = list_backups(engine)
@@ -39,7 +39,7 @@ def test_a_copy_restores_and_is_kept_and_a_lost_part_shows(engine, tmp_path):
     assert [backup["Problems"] for backup in list_backups(engine)] == [0, 1]
 
 
-def test_a_rewritten_part_shows_and_the_next_backup_does_without_it(engine, tmp_path):
+def test_a_rewritten_part_is_reported_and_the_next_backup_does_not_use_it(engine, tmp_path):
     engine.sampan("create", BUSYBOX, "true")
     engine.sampan("backup")
     rewrite_image(tmp_path / "repository")

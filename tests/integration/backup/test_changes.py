@@ -99,7 +99,7 @@ def save(session, roots, *, before_reading, before_pause, in_pause, patterns=(),
     return trees
 
 
-def test_any_changes_during_a_backup_give_the_tree_of_the_pause(session, tmp_path):
+def test_a_backup_has_the_tree_as_of_the_pause_despite_concurrent_changes(session, tmp_path):
     chance = random.Random(7)
     outside = tmp_path / "outside"
     write_files(outside, {"a": "secret", "b/a": "secret"})
@@ -150,7 +150,7 @@ def test_a_part_comes_from_the_right_snapshot_and_patterns_hold_in_both(session,
         fetch("d/gone")
 
 
-def test_a_tree_that_is_one_file_has_changes_too(session, tmp_path):
+def test_changes_are_also_tracked_for_a_single_file_source(session, tmp_path):
     file = Path(tmp_path, "app.db")
     file.write_text("first")
     steps = {"before_reading": list, "in_pause": lambda: file.write_text("third")}
@@ -158,7 +158,7 @@ def test_a_tree_that_is_one_file_has_changes_too(session, tmp_path):
     assert fetch_trees(session, [(tree, session.work / "x")], ())[0].read_text() == "second"
 
 
-def test_hard_links_stay_together_when_a_folder_is_renamed(session, tmp_path):
+def test_hard_links_stay_together_when_a_directory_is_renamed(session, tmp_path):
     root = tmp_path / "tree"
     write_files(root, {"loading/film": "text"})
     (root / "film").hardlink_to(root / "loading/film")
@@ -170,7 +170,9 @@ def test_hard_links_stay_together_when_a_folder_is_renamed(session, tmp_path):
     assert (place / "film").samefile(place / "done/film")
 
 
-def test_a_copy_that_was_made_ahead_gives_way_to_an_earlier_group(session, tmp_path, monkeypatch):
+def test_an_advance_copy_is_dropped_to_free_space_for_an_earlier_group(
+    session, tmp_path, monkeypatch
+):
     write_files(tmp_path, {"early/small": "text", "late/d/large": "x" * 400_000})
     measures = []
 

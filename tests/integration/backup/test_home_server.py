@@ -55,7 +55,7 @@ def test_a_pause_does_not_wait_for_a_repository_behind_the_paused_container(tmp_
     assert "response:200" in (tmp_path / "log").read_text()
 
 
-def test_without_room_for_a_copy_the_files_are_read_in_the_pause_but_not_for_long(tmp_path):
+def test_without_space_for_a_copy_files_are_read_during_a_time_limited_pause(tmp_path):
     with engine_on_small_disk(size_mib=100) as engine:
         repository, *key = make_repository(tmp_path)
         ask = start_gateway(engine)
@@ -88,7 +88,7 @@ def test_with_reflinks_a_changed_file_is_saved_despite_its_old_size_and_time(tmp
     assert (folder / "balance").read_text() == "999"
 
 
-def test_a_disk_that_is_not_mounted_is_a_lack_until_the_owner_settles_it(engine, tmp_path):
+def test_an_unmounted_disk_makes_backups_incomplete_until_the_user_resolves_it(engine, tmp_path):
     photos = tmp_path / "media/photos"
     with mounted_disk(tmp_path / "media"):
         write_files(photos, {"a.jpg": "picture"})
@@ -105,7 +105,7 @@ def test_a_disk_that_is_not_mounted_is_a_lack_until_the_owner_settles_it(engine,
     engine.sampan("backup")
 
 
-def test_the_last_backup_with_an_emptied_folder_s_content_stays(engine):
+def test_the_last_backup_with_the_content_of_an_emptied_directory_is_retained(engine):
     engine.start_idle("app", "-vcache:/c")
     engine.docker("exec", "app", "sh", "-c", "mkdir /c/d; echo text > /c/d/file")
     engine.sampan("backup", "--keep", "last=1")
@@ -122,7 +122,7 @@ def test_the_last_backup_with_an_emptied_folder_s_content_stays(engine):
     assert "emptied" not in engine.sampan("status", check=False).stdout
 
 
-def test_a_file_that_is_deleted_while_restic_reads_is_no_lack(engine, tmp_path):
+def test_a_file_deleted_while_restic_reads_does_not_make_the_backup_incomplete(engine, tmp_path):
     write_files(tmp_path, {"downloads/film": "whole"})
     engine.start_idle("player", f"-v{tmp_path}/downloads:/d:ro")
     error = {"message_type": "error", "error": {}, "during": "archival"}
@@ -182,7 +182,7 @@ def test_an_append_only_repository_keeps_all(engine, tmp_path):
         assert len(list_backups(engine)) == 2
 
 
-def test_a_key_works_as_windows_saves_it(engine, tmp_path):
+def test_a_key_file_saved_on_windows_works(engine, tmp_path):
     for encoding in ("utf-8-sig", "utf-16"):
         content = f"{KEY}\r\n".encode(encoding)
         (tmp_path / "key.txt").write_bytes(content)
@@ -191,7 +191,7 @@ def test_a_key_works_as_windows_saves_it(engine, tmp_path):
 
 
 @pytest.mark.parametrize("client", ["sampan", "docker"])
-def test_all_files_of_a_project_come_back(engine, tmp_path, client):
+def test_all_files_of_a_project_are_restored(engine, tmp_path, client):
     shop = tmp_path / "shop"
     database = {
         "services": {"db": {**IDLE, "env_file": "db.env", "environment": ["P=${PASSWORD}"]}}
@@ -216,7 +216,7 @@ def test_all_files_of_a_project_come_back(engine, tmp_path, client):
     assert {name: (shop / name).read_text() for name in files} == files
 
 
-def test_tasks_and_containers_that_remove_themselves_are_dumped(engine):
+def test_tasks_and_auto_removed_containers_are_dumped(engine):
     dump = ("--stop-signal=KILL", "--network=none", "-lorg.sampan.backup.dump=echo rows")
     task = ("-lcom.docker.swarm.task.id=abc", "-lcom.docker.swarm.service.name=shop_db")
     engine.start_idle("shop_db.1.abc", *dump, *task)

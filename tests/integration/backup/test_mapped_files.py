@@ -9,7 +9,7 @@ from sampan.backup_worker.saving.pausing import touch_mapped_files
 MAP = "import mmap; f = open('mapped', 'r+b'); m = mmap.mmap(f.fileno(), 0); print(); input()"
 
 
-def test_only_mapped_files_get_a_new_time(tmp_path):
+def test_only_memory_mapped_files_get_a_new_timestamp(tmp_path):
     files = [tmp_path / "mapped", tmp_path / "other"]
     for file in files:
         file.write_text("text")

@@ -11,7 +11,7 @@ from integration.harness import BUSYBOX
 pytestmark = pytest.mark.timeout(600)
 
 
-def test_a_container_that_has_another_folder_than_its_path_is_noticed(engine, tmp_path):
+def test_a_mounted_directory_that_differs_from_its_host_path_is_detected(engine, tmp_path):
     data = tmp_path / "data"
     media = tmp_path / "media"
     write_files(tmp_path, {"data/rows": "rows", "media/disk/early": "x", "ini": "old", "db": "old"})
@@ -36,7 +36,7 @@ def test_a_container_that_has_another_folder_than_its_path_is_noticed(engine, tm
     assert (data / "rows").read_text() == "rows"
 
 
-def test_a_database_log_that_stays_in_its_container_is_a_lack(engine, tmp_path):
+def test_a_database_log_in_the_container_layer_makes_the_backup_incomplete(engine, tmp_path):
     files = {"alone.db": "SQLite format 3\0", "whole.db": "SQLite format 3\0", "whole.db-wal": "x"}
     write_files(tmp_path, files)
     engine.start_idle("app", *(f"-v{tmp_path}/{name}:/{name}" for name in files))
@@ -46,7 +46,7 @@ def test_a_database_log_that_stays_in_its_container_is_a_lack(engine, tmp_path):
     assert "whole.db" not in said
 
 
-def test_the_last_backup_of_a_project_that_is_down_stays(engine, tmp_path):
+def test_the_last_backup_of_a_project_that_is_down_is_retained(engine, tmp_path):
     shop = tmp_path / "shop"
     write_files(shop, {"data/rows": "rows"})
     service = {"image": BUSYBOX, "command": "true", "volumes": ["./data:/d"]}
@@ -65,7 +65,7 @@ def test_the_last_backup_of_a_project_that_is_down_stays(engine, tmp_path):
     assert len(list_backups(engine)) == 1
 
 
-def test_a_container_s_path_is_not_taken_for_one_in_its_namesake_volume(engine, tmp_path):
+def test_a_container_path_is_not_mistaken_for_one_in_a_volume_of_the_same_name(engine, tmp_path):
     with mounted_disk(tmp_path / "disk") as disk:
         write_files(disk, {"cfg/ini": "host's"})
         engine.start_idle("kuma", "-vkuma:/data", f"-v{disk}/cfg:/config", "-vup:/data/up")
@@ -84,7 +84,7 @@ def test_a_container_s_path_is_not_taken_for_one_in_its_namesake_volume(engine, 
     assert (tmp_path / "copy/config/other").exists()
 
 
-def test_an_sqlite_file_is_not_parted_from_its_log_in_silence(engine, tmp_path):
+def test_an_sqlite_file_is_not_silently_separated_from_its_log(engine, tmp_path):
     data = tmp_path / "data"
     write_files(data, {"app.db": "SQLite format 3\0", "app.db-wal": "rows"})
     engine.sampan("backup", "--include", data)
@@ -97,7 +97,7 @@ def test_an_sqlite_file_is_not_parted_from_its_log_in_silence(engine, tmp_path):
     assert (tmp_path / "copy").exists()
 
 
-def test_a_saved_compose_file_that_is_gone_is_advice_and_its_backup_stays(engine, tmp_path):
+def test_a_missing_saved_compose_file_gives_advice_and_its_backup_is_retained(engine, tmp_path):
     shop = tmp_path / "shop"
     write_files(shop, {".env": "A=1"})
     engine.sampan(*write_project(shop, {"db": {"image": BUSYBOX, "command": "true"}}), "create")

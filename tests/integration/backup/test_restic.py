@@ -39,7 +39,7 @@ def serving(handler):
             server.shutdown()
 
 
-def test_signals_cost_a_stream_no_bytes(open_repository, tmp_path):
+def test_a_stream_loses_no_bytes_on_signals(open_repository, tmp_path):
     """A signal cuts a write to a pipe short, as a stop and a suspended machine do."""
     repository = open_repository(make_repository(tmp_path)[0])
     chunks = [bytes(range(256)) * 8192] * 5
@@ -62,7 +62,7 @@ def test_signals_cost_a_stream_no_bytes(open_repository, tmp_path):
     assert hashlib.sha256(stored).digest() == hashlib.sha256(b"".join(chunks)).digest()
 
 
-def test_errors_come_in_words(open_repository, tmp_path):
+def test_errors_have_readable_messages(open_repository, tmp_path):
     with pytest.raises(Unavailable) as raised:
         open_repository(make_repository(tmp_path)[0], "wrong").open_or_create()
     assert raised.value.message == "restic snapshots: wrong password or no key found"

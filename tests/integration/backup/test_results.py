@@ -13,7 +13,7 @@ def read_files(root):
     return {str(path.relative_to(root)): path.read_text() for path in files}
 
 
-def test_replacing_leaves_in_place_what_no_backup_has(engine):
+def test_replace_keeps_files_that_are_excluded_from_backups(engine):
     root = engine.home / "data/volumes/media/_data"
     engine.docker("volume", "create", "media")
     saved = {"films/list": "first"}
@@ -29,7 +29,7 @@ def test_replacing_leaves_in_place_what_no_backup_has(engine):
         assert (root / "films/new").stat().st_mode & 0o777 == 0o750
 
 
-def test_a_complete_backup_has_not_failed_because_the_old_ones_stay(engine, tmp_path):
+def test_a_failure_to_remove_old_backups_does_not_mark_the_backup_as_failed(engine, tmp_path):
     engine.docker("volume", "create", "rows")
     engine.sampan("backup", "--keep", "last=1")
     repository = tmp_path / "repository"
@@ -47,7 +47,7 @@ def test_the_restore_test_names_a_swarm_s_service_that_it_cannot_start(engine):
     assert "passed the test; not tested: service shop_db" in engine.sampan("backup", "test").stdout
 
 
-def test_a_restore_starts_no_container_that_still_lacks_its_configs(engine, tmp_path):
+def test_a_restore_starts_no_container_whose_configs_are_still_missing(engine, tmp_path):
     service = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL", "configs": ["c"]}
     compose = write_project(tmp_path, {"web": service}, configs={"c": {"content": "inline"}})
     engine.sampan(*compose, "up", "-d")

@@ -19,7 +19,7 @@ def test_steps_cache_and_tags(built, engine):
     assert engine.docker("run", "--rm", changed.strip()).stdout == "other\n"
 
 
-def test_every_instruction_counts_for_the_cache(built):
+def test_every_instruction_affects_the_cache_key(built):
     changes = ["HEALTHCHECK CMD true", "HEALTHCHECK --interval=5s CMD true", "ONBUILD RUN true"]
     changes += ["LABEL a=b", "EXPOSE 80", "EXPOSE 81", "STOPSIGNAL 9", "USER root"]
     images = [built(f"FROM busybox\n{change}\n", "-q").stdout for change in changes]
@@ -59,7 +59,7 @@ def test_a_new_working_directory_belongs_to_the_user(built):
     assert "\n1000:50\n1000:50\n7:7\n0:0\n" in done.stdout
 
 
-def test_what_a_step_writes_to_a_declared_volume_stays(made):
+def test_writes_of_a_step_to_a_declared_volume_are_retained(made):
     """Images of databases declare theirs, and images on top of them fill it."""
     assert made("FROM busybox\nVOLUME /v\nRUN echo data > /v/f\n", "cat /v/f") == "data\n"
 
@@ -75,7 +75,7 @@ def test_stages(made, engine):
     assert made(dockerfile, "ls /artifact /got; true", "--target", "ONE") == "/artifact\n"
 
 
-def test_a_stage_goes_on_with_the_arguments_of_the_one_below(built, shown):
+def test_a_stage_inherits_the_build_args_of_its_base_stage(built, shown):
     """Also when two stages have one name: then the later one is meant."""
     done = built(
         "FROM busybox AS a\nARG V=no\nFROM busybox AS a\nARG V=cli\nARG W=$V-w\n"
@@ -148,7 +148,7 @@ def test_deletions_and_replaced_directories(made):
         ("RUN --mount=type=ssh,id=x,required true", 1, 'no SSH key "x" forwarded from the client'),
     ],
 )
-def test_failure_says_why_and_leaves_nothing(built, engine, steps, code, text):
+def test_a_failure_reports_the_reason_and_leaves_nothing(built, engine, steps, code, text):
     before = engine.call("GET", "/images/json?all=1")
     done = built(f"FROM busybox\n{steps}\n", "--no-cache", check=False)
     assert done.returncode == code
@@ -166,12 +166,12 @@ def test_a_script_runs_in_the_interpreter_that_it_names(built):
     assert "$PATH \\x" in again.stdout, "another script is another step"
 
 
-def test_run_of_nothing_is_the_images_own_command(built):
+def test_an_empty_run_executes_the_default_command_of_the_image(built):
     done = built('FROM busybox\nCMD ["echo", "by itself"]\nRUN []\n')
     assert "\nby itself\n" in done.stdout
 
 
-def test_commands_can_be_taken_away(built, inspected):
+def test_inherited_commands_can_be_cleared(built, inspected):
     built('FROM busybox\nMAINTAINER "A $B"\nCMD []\nENTRYPOINT []\n', "-t", "t-no-command")
     image = inspected("t-no-command")
     assert (image["Config"].get("Cmd"), image["Config"].get("Entrypoint")) == (None, None)
@@ -195,14 +195,14 @@ def test_files_at_any_depth(buildkit, shown):
     assert words == ["/p/s/a.txt", "/p/s/x/b.txt", "/p/s/x/y/c.txt", "s/x/y/c.txt"]
 
 
-def test_the_tag_is_the_name_of_an_archive_for_the_engine(engine, buildkit):
+def test_the_tag_names_the_image_in_a_docker_archive(engine, buildkit):
     buildkit("FROM busybox\nENV n=1\n", "-t", "t-by-flag", "-o", "type=docker,name=t-by-output")
     names = engine.docker("images", "--format", "{{.Repository}}", "t-by-*").stdout.split()
     assert ("t-by-flag" in names, "t-by-output" in names) == (True, False)
 
 
 @pytest.mark.parametrize("client", ["docker", "sampan"])
-def test_an_event_tells_of_the_image(engine, context, client):
+def test_a_build_emits_an_image_event(engine, context, client):
     since = engine.docker("info", "-f", "{{.SystemTime}}").stdout.strip()
     (context / "Dockerfile").write_text("FROM busybox\nENV A=b\nRUN echo told > /f\n")
     getattr(engine, client)("build", "--iidfile", context / "iid", context)

@@ -46,7 +46,7 @@ def test_a_project_whose_services_share_their_context(docker, put, shown):
     assert docker("buildx", "bake", "--check").count("Check complete") == 3
 
 
-def test_several_platforms_and_what_is_kept_of_a_build(docker, put):
+def test_multi_platform_build_and_build_history(docker, put):
     context = put(BOTH, {"f": "x" * 100_000})
     both = ("build", "--platform", "linux/amd64,linux/arm64")
     first = docker(*both, "-t", "t-both", "--provenance=mode=max", "--sbom=true", ".")

@@ -23,7 +23,7 @@ from support.programs import program
 SLEEP = "sleep 98765"
 
 
-async def test_programs_in_a_result(engine):
+async def test_processes_run_in_a_build_result(engine):
     async with driving(engine) as build:
         result = await build.solve((IMAGE, []), (shell("echo made > /f"), [0]))
         await build.container(result, hostname="here")
@@ -60,7 +60,7 @@ async def test_a_terminal(engine):
         assert out.split() == [b"33", b"77", b"/dev/pts/0", b"lo"]
 
 
-async def test_what_a_failed_step_left(engine):
+async def test_the_files_of_a_failed_step_can_be_inspected(engine):
     async with driving(engine) as build:
         detail = await build.fail("echo half > /f; exit 3")
         assert detail["op"]["exec"]["meta"]["args"][0] == "sh"
@@ -76,7 +76,7 @@ async def test_what_a_failed_step_left(engine):
         assert b"No such file" in err
 
 
-async def test_programs_joined_by_a_pipe_of_the_client(engine):
+async def test_processes_are_connected_by_a_client_side_pipe(engine):
     """It hears of the second one's start before the first one's output, which it reads later."""
     async with driving(engine) as build:
         await build.container()
@@ -91,7 +91,7 @@ async def test_programs_joined_by_a_pipe_of_the_client(engine):
         ]
 
 
-async def test_what_a_failed_step_wrote_to_its_mounts(engine):
+async def test_the_mounts_of_a_failed_step_can_be_inspected(engine):
     async with driving(engine) as build:
         mount = ExecMount(dest="/m", input=-1, output=-1)
         detail = await build.fail("echo half > /m/f; false", mount)
@@ -100,7 +100,7 @@ async def test_what_a_failed_step_wrote_to_its_mounts(engine):
         assert await build.read("c", "/f") == b"half\n"
 
 
-async def test_links_of_a_container_lead_nowhere_else(engine, tmp_path):
+async def test_symlinks_do_not_escape_the_container(engine, tmp_path):
     (tmp_path / "secret").write_text("the machine's")
     async with driving(engine) as build:
         await build.container()
@@ -114,7 +114,7 @@ async def test_links_of_a_container_lead_nowhere_else(engine, tmp_path):
         assert [entry.linkname for entry in listed.entries] == [str(tmp_path)]
 
 
-async def test_what_is_refused(engine):
+async def test_invalid_requests_are_refused(engine):
     async with driving(engine) as build:
         result = await build.solve((IMAGE, []))
         with pytest.raises(CallFailed, match=r"network\.host is not allowed"):
@@ -131,7 +131,7 @@ async def test_what_is_refused(engine):
             await build.ask("ReleaseContainer", wire.ReleaseContainerRequest("c"))
 
 
-async def test_nothing_runs_on_without_its_client(engine):
+async def test_processes_stop_when_their_client_disconnects(engine):
     async with driving(engine) as build:
         await build.container()
         await build.begin("sleep", "98765")
@@ -139,7 +139,7 @@ async def test_nothing_runs_on_without_its_client(engine):
     check_gone(engine, SLEEP)
 
 
-def test_a_killed_daemon_ends_them_at_its_next_start(own_engine):
+def test_a_killed_daemon_stops_client_containers_at_its_next_start(own_engine):
     async def main():
         async with driving(own_engine) as build:
             detail = await build.fail("echo half > /f; false")

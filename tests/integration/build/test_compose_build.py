@@ -73,7 +73,7 @@ def test_arguments_labels_and_the_context_arrive(compose, shown, inspected):
     assert inspected("other:tag")["Config"]["Labels"]["l"] == "yes"
 
 
-def test_warnings_come_by_rule_and_a_second_build_is_cached(compose):
+def test_warnings_name_their_rule_and_a_second_build_is_cached(compose):
     text = "FROM busybox AS Base\nRUN echo once > /once\nLABEL a=$nosuch\nCOPY Dockerfile /\n"
     said = compose(text)
     assert "StageNameCasing: Stage name 'Base' should be lowercase (line 1)" in said
@@ -113,7 +113,7 @@ def test_a_cancelled_build_leaves_nothing(start, engine, number):
         ("FROM busybox\nRUN --network=host true\n", "network.host"),
     ],
 )
-def test_failures_are_told_in_buildkits_words(compose, engine, dockerfile, message):
+def test_failures_use_buildkit_error_messages(compose, engine, dockerfile, message):
     # Two of the client's calls get the error, so the words before it vary.
     assert message in compose(dockerfile, statuses={1, 17})
     assert not left(engine, "exit 3")
@@ -192,7 +192,7 @@ def test_mounts_of_steps(compose, shown):
     assert shown("t-compose-app", "cat /out /l/f") == "ctx\nmade\nx\nctx\n"
 
 
-def test_secrets_from_files_and_variables(compose, engine, shown):
+def test_secrets_from_files_and_environment_variables(compose, engine, shown):
     compose(
         "FROM busybox\n"
         "RUN --mount=type=secret,id=token,required=true rev /run/secrets/token > /out\n"

@@ -31,7 +31,7 @@ def test_what_is_copied(made):
     assert output.splitlines() == [expected for _, expected in COPIES]
 
 
-def test_modes_by_symbols(made, put):
+def test_symbolic_modes(made, put):
     context = put("", {"d/tool": "", "d/text": ""})
     (context / "d/tool").chmod(0o700)
     (context / "d/text").chmod(0o600)
@@ -39,12 +39,12 @@ def test_modes_by_symbols(made, put):
     assert made(dockerfile, "stat -c %a /o /o/tool /o/text /p") == "755\n755\n644\n711\n"
 
 
-def test_link_never_reads_the_destination(made):
+def test_copy_link_never_reads_the_destination(made):
     dockerfile = "FROM busybox\nRUN mkdir /real && ln -s /real /way\nCOPY --link f /way/\n"
     assert made(dockerfile, "ls /real; ls -d /way/f", files={"f": "x"}) == "/way/f\n"
 
 
-def test_a_linked_layer_is_taken_to_another_base(built, shown, inspected):
+def test_a_copy_link_layer_is_reused_on_another_base(built, shown, inspected):
     """New folders would get another time, so that a layer made anew has another digest."""
 
     def build(base, line, name="t-base"):
@@ -63,7 +63,7 @@ def test_a_linked_layer_is_taken_to_another_base(built, shown, inspected):
     assert not build("five", "COPY f /new/folder/")
 
 
-def test_a_link_out_of_an_image_stays_in_it(built, made, tmp_path):
+def test_a_symlink_cannot_escape_the_image(built, made, tmp_path):
     """COPY --from through an absolute link, and a destination that is one."""
     (tmp_path / "host-file").write_text("host")
     base = f"FROM busybox AS one\nRUN ln -s {tmp_path}/host-file /out && ln -s {tmp_path} /way\n"

@@ -11,7 +11,7 @@ RUN ! mount -t tmpfs none /at
 """
 
 
-def test_a_privileged_step_needs_the_leave_of_both(buildkit, shown, tmp_path):
+def test_a_privileged_step_needs_the_entitlement_from_daemon_and_client(buildkit, shown, tmp_path):
     config = tmp_path / "daemon.json"
     config.write_text('{"builder": {"entitlements": {"security-insecure": true}}}')
     with running_engine("--config-file", str(config)) as permissive:
@@ -21,7 +21,7 @@ def test_a_privileged_step_needs_the_leave_of_both(buildkit, shown, tmp_path):
         assert shown("t-priv", "cat /out", on=permissive) == "1\n/dev/fuse\n/dev/loop-control\n"
 
 
-def test_without_the_daemons_leave_nothing_can_be_granted(buildkit):
+def test_a_client_cannot_grant_entitlements_that_the_daemon_does_not_allow(buildkit):
     refused = buildkit(PRIVILEGED, "--allow", "security.insecure", check=False)
     assert "security.insecure is not allowed by build daemon configuration" in refused.stderr
     assert "unknown entitlement x" in buildkit(PRIVILEGED, "--allow", "x", check=False).stderr

@@ -30,7 +30,7 @@ def scan(built, buildkit):
     return run
 
 
-def test_a_generator_sees_the_result_and_tells_of_it(scan, context):
+def test_an_sbom_generator_reads_and_describes_the_result(scan, context):
     scan(STATEMENT, "", "-o", "out")
     told = json.loads((context / "out/sbom.spdx.json").read_text())
     assert told["predicate"] == {"name": "by hand"}
@@ -48,7 +48,7 @@ def test_a_generator_sees_the_result_and_tells_of_it(scan, context):
         (STATEMENT, "CMD exit 4\n", "exit code: 4"),
     ],
 )
-def test_what_is_no_generator_ends_the_build(scan, statement, more, why):
+def test_an_invalid_generator_fails_the_build(scan, statement, more, why):
     done = scan(statement, more, check=False)
     assert done.returncode == 1
     assert why in done.stderr

@@ -23,7 +23,7 @@ def agent_with(key, folder):
         agent.wait()
 
 
-def test_a_repository_by_ssh_with_a_lent_agent(engine, put, shown, tmp_path):
+def test_a_repository_is_cloned_over_ssh_with_a_forwarded_agent(engine, put, shown, tmp_path):
     work = put("FROM busybox\nCOPY word /word\n", {"word": "by ssh\n"})
     key = tmp_path / "key"
     run_git("git init -q -b main; git add .; git commit -qm m", work)

@@ -39,7 +39,7 @@ def solved(engine, context):
 LOCAL = LlbOp(source=SourceOp("local://src", {"local.followpaths": '["a"]'}))
 
 
-def test_files_and_programs_on_an_image(solved, shown, context):
+def test_file_and_exec_ops_on_an_image(solved, shown, context):
     (context / "a").write_text("local\n")
     (context / "b").write_text("not asked for")
     actions = [
@@ -59,7 +59,7 @@ def test_files_and_programs_on_an_image(solved, shown, context):
     assert solved("t-llb", *ops)["containerimage.digest"] == first["containerimage.digest"]
 
 
-def test_what_is_wrong_is_told(solved):
+def test_errors_are_reported(solved):
     with pytest.raises(CallFailed, match="exit code: 3"):
         solved("t-bad", (IMAGE, []), (shell("exit 3"), [0]))
     with pytest.raises(CallFailed, match="not supported"):
@@ -75,7 +75,7 @@ COPY_ALL = FileAction(
 )
 
 
-def test_what_a_program_leaves_in_a_mount_is_a_result(solved, shown):
+def test_a_mount_written_by_an_exec_op_is_an_output(solved, shown):
     mount = ExecMount(input=-1, dest="out", output=1)
     run = shell("echo kept > out/file; echo lost > /made/lost", mount)
     solved("t-mount", (IMAGE, []), (run, [0]), (files(COPY_ALL), [0, (1, 1)]))
@@ -83,7 +83,7 @@ def test_what_a_program_leaves_in_a_mount_is_a_result(solved, shown):
     assert "lost" not in shown("t-mount", "ls -a /")
 
 
-def test_differences_are_put_on_other_states(solved, shown):
+def test_diffs_are_applied_to_other_states(solved, shown):
     """merge(other, diff(base, base without bin/rm, with a file))"""
     run = shell("rm /bin/rm; echo new > /new")
     diff = LlbOp(diff=llb.DiffOp(llb.DiffInput(0), llb.DiffInput(1)))

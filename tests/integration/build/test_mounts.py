@@ -59,12 +59,12 @@ def test_tmpfs_size_and_no_trace(made):
     assert made(dockerfile, "ls -d /t; cat /size") == "64\n"
 
 
-def test_lent_things_are_optional(built):
+def test_secret_and_ssh_mounts_are_optional(built):
     mounts = "--mount=type=secret,id=x --mount=type=ssh,id=x"
     assert "Successfully" in built(f"FROM busybox\nRUN {mounts} test ! -e /run/secrets/x").stdout
 
 
-def test_a_mount_point_below_a_removed_folder_leaves_no_trace(made):
+def test_a_mount_point_below_a_removed_directory_leaves_no_trace(made):
     """The image's layers hide what lies under them: the mount point is made, and removed."""
     dockerfile = (
         "FROM busybox\nRUN mkdir -p /d/e && touch /d/e/f\nRUN rm -r /d\n"
@@ -73,7 +73,7 @@ def test_a_mount_point_below_a_removed_folder_leaves_no_trace(made):
     assert made(dockerfile, "ls -d /d /ran; true") == "/ran\n"
 
 
-def test_a_link_planted_in_a_cache_leads_nowhere(built, tmp_path):
+def test_a_symlink_planted_in_a_cache_mount_cannot_escape(built, tmp_path):
     """As the source of another step's mount (CVE-2024-23651)."""
     (tmp_path / "secret").write_text("host file\n")
     done = built(
@@ -93,7 +93,7 @@ def test_networks_of_single_steps(made):
     assert made(dockerfile, "cat /seen") == "lo\n/sys/class/net/eth0\n"
 
 
-def test_steps_that_lock_two_caches_in_either_order_dont_wait_for_each_other(built):
+def test_steps_that_lock_two_caches_in_either_order_do_not_deadlock(built):
     first, two = (f"--mount=type=cache,sharing=locked,target=/{name}" for name in ("one", "two"))
     done = built(
         f"FROM busybox AS a\nRUN {first} {two} touch /a\n"

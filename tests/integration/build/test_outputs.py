@@ -41,7 +41,7 @@ def buildx(request, engine, put, monkeypatch, tmp_path):
     return lambda *args: engine.sampan("buildx", *args).stdout
 
 
-def test_platforms_that_are_built_apart_are_joined_by_digest(buildx, engine, home, context):
+def test_separately_built_platforms_are_merged_by_digest(buildx, engine, home, context):
     """As a matrix of CI jobs does it: no tag before all of them are there."""
     pushed = []
     for name in ("amd64", "arm64"):
@@ -58,7 +58,7 @@ def test_platforms_that_are_built_apart_are_joined_by_digest(buildx, engine, hom
     assert re.findall(r"Platform: +(\S+)", shown) == PLATFORMS.split(",")
 
 
-def test_an_image_that_is_only_pushed_leaves_no_name(buildx, engine, home):
+def test_a_push_only_build_leaves_no_local_tag(buildx, engine, home):
     buildx("build", "-o", f"type=image,name={home}:2,push=true,store=false", ".")
     assert home not in engine.docker("images", "-a", "--digests").stdout
     assert "MediaType" in buildx("imagetools", "inspect", f"{home}:2")

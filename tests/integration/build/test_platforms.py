@@ -34,7 +34,7 @@ def test_files_are_copied_once_for_all_platforms(buildkit, inspected):
     assert (image["Config"]["Env"][-1], len(image["RootFS"]["Layers"])) == ("A=2", 1)
 
 
-def test_a_small_cache_of_several_platforms_has_no_other_stages(buildkit, tmp_path):
+def test_a_multi_platform_min_cache_has_no_other_stages(buildkit, tmp_path):
     small = tmp_path / "small"
     large = tmp_path / "größer"
     targets = [f"--cache-to=type=local,dest={cache}" for cache in (small, f"{large},mode=max")]

@@ -26,7 +26,9 @@ def build(engine, put):
     return run
 
 
-def test_the_engine_keeps_the_cache_and_today_s_client_reads_it(build, buildkit, engine, tmp_path):
+def test_the_engine_stores_the_cache_and_the_current_client_reads_it(
+    build, buildkit, engine, tmp_path
+):
     def forget():
         image_ids = engine.docker("images", "-q", "t-old").stdout
         engine.docker("rmi", "t-old")
@@ -43,7 +45,7 @@ def test_the_engine_keeps_the_cache_and_today_s_client_reads_it(build, buildkit,
     assert forget() == made
 
 
-def test_a_place_that_cannot_be_written_is_named(build, engine, tmp_path):
+def test_an_unwritable_destination_is_reported(build, engine, tmp_path):
     (tmp_path / "file").touch()
     target = f"--cache-to=type=local,dest={tmp_path}/file"
     failed = build(target)

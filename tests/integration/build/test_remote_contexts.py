@@ -73,7 +73,7 @@ def test_checksums(built, made, url):
     assert "expected checksum to match abcdef0" in done.stderr
 
 
-def test_a_repository_can_not_name_files_of_the_engine(built, url):
+def test_a_repository_cannot_reference_files_on_the_engine_host(built, url):
     done = built(f"FROM busybox\nADD {url}/evil.git /o/\n", check=False)
     assert "transport 'file' not allowed" in done.stderr
     assert built("FROM busybox\nADD file:///etc/passwd /o/\n", check=False).returncode != 0
@@ -101,7 +101,7 @@ def test_a_context_in_the_request_needs_no_session(engine, shown):
 
 
 @pytest.mark.parametrize("order", [("upload", "build"), ("build", "upload")])
-def test_a_context_beside_the_request_as_docker_clis_before_23_post_it(engine, shown, order):
+def test_a_context_is_uploaded_separately_as_by_docker_clis_before_23(engine, shown, order):
     requests = {
         "upload": {"body": ARCHIVE, "buildid": "upload-request:b1"},
         "build": {"buildid": "b1", "remote": "upload-request", "t": "posted"},
@@ -113,7 +113,7 @@ def test_a_context_beside_the_request_as_docker_clis_before_23_post_it(engine, s
     assert shown("posted", "cat /f") == "posted\n"
 
 
-def test_passwords_in_addresses_are_nowhere_to_be_read(engine, url, put, built):
+def test_passwords_in_urls_are_never_exposed(engine, url, put, built):
     secret = url.replace("//", "//ann:s3cr3t@")
     context = put(f"FROM busybox\nADD {secret}/a-Dockerfile /a\nADD {secret}/lib.git /x\n")
     done = engine.sampan("build", "-t", "t-hidden", context)
@@ -129,7 +129,7 @@ def test_passwords_in_addresses_are_nowhere_to_be_read(engine, url, put, built):
     assert [text for text in told if "s3cr3t" in text] == []
 
 
-def test_a_fetch_that_stalls_ends_with_its_build(engine, put):
+def test_a_stalled_fetch_is_cancelled_with_its_build(engine, put):
     context = put("FROM scratch\nCOPY --from=far / /\n")
     with socket.create_server(("127.0.0.1", 0)) as server:
         far = f"far=http://127.0.0.1:{server.getsockname()[1]}/x.git"

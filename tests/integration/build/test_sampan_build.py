@@ -104,7 +104,7 @@ def test_annotations_are_in_what_is_pushed_and_saved(engine, buildkit, registry,
     assert "annotations" not in pushed()
 
 
-def test_quiet_prints_the_image_only_and_files_tell_of_it(buildkit, inspected):
+def test_quiet_prints_only_the_image_id_and_metadata_files_describe_the_image(buildkit, inspected):
     files = ("--iidfile", "iid", "--metadata-file", "m.json", "--secret", "id=x,env=HOME")
     done = buildkit("FROM busybox\nRUN echo some; echo error >&2\n", "-q", *files)
     image = Path("iid").read_text()
@@ -116,7 +116,7 @@ def test_quiet_prints_the_image_only_and_files_tell_of_it(buildkit, inspected):
 STEPS = "FROM busybox\nRUN echo some; echo error >&2\nCOPY a /a\n"
 
 
-def test_plain_lines(buildkit):
+def test_plain_progress_output(buildkit):
     said = buildkit(STEPS, "--progress", "plain", "--no-cache", files={"a": b"1"}).stderr
     number = re.search(r"^#(\d+) \[2/3\] RUN echo some; echo error >&2$", said, re.MULTILINE)[1]
     assert re.search(rf"^#{number} \d+\.\d{{3}} some$", said, re.MULTILINE)
@@ -246,7 +246,7 @@ def test_other_contexts(buildkit, tmp_path):
     assert "MB" not in done.stderr, "only what is named is sent"
 
 
-def test_links_in_the_context_are_followed_inside_it(buildkit):
+def test_symlinks_are_resolved_inside_the_context(buildkit):
     Path("dir").mkdir()
     Path("dir/real").write_text("r")
     Path("way").symlink_to("dir")
@@ -277,14 +277,14 @@ def test_squash_makes_one_layer(buildkit, shown, inspected):
         (["--build-arg", "SOURCE_DATE_EPOCH=soon", "--load"], "invalid SOURCE_DATE_EPOCH: soon"),
     ],
 )
-def test_what_cannot_be_is_refused_clearly(options, message, buildkit):
+def test_invalid_options_are_refused_clearly(options, message, buildkit):
     done = buildkit("FROM busybox\n", *options, check=False)
     assert done.returncode == 1
     assert message in done.stderr
 
 
 @pytest.mark.parametrize("flag", ["--iidfile", "--metadata-file"])
-def test_a_result_goes_into_a_pipe_and_a_missing_folder_is_named(buildkit, tmp_path, flag):
+def test_output_can_go_to_a_pipe_and_a_missing_directory_is_reported(buildkit, tmp_path, flag):
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     with io.FileIO(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)) as reader:
@@ -294,7 +294,7 @@ def test_a_result_goes_into_a_pipe_and_a_missing_folder_is_named(buildkit, tmp_p
     assert done.stderr.endswith("ERROR: cannot write gone/file: No such file or directory\n")
 
 
-def test_an_image_is_saved_through_a_descriptor_s_name(engine, tmp_path):
+def test_an_image_is_saved_to_a_file_descriptor_path(engine, tmp_path):
     with (tmp_path / "saved").open("wb") as file:
         words = [SAMPAN, "-H", engine.host, "save", "-o", "/dev/fd/1", "busybox"]
         subprocess.run(words, stdout=file, check=True)

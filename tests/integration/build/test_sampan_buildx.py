@@ -16,7 +16,7 @@ def sampan(engine, context, monkeypatch, tmp_path):
     return engine.sampan
 
 
-def test_a_build_is_found_again(sampan, context, tmp_path):
+def test_a_build_is_recorded_in_the_history(sampan, context, tmp_path):
     (context / "Dockerfile").write_text(DOCKERFILE)
     sampan("buildx", "build", "--no-cache", "--build-arg", "COLOUR=blue", "--provenance=1", ".")
     (context / "Dockerfile").write_text("FROM busybox\nRUN echo before; exit 3\n")
@@ -44,7 +44,7 @@ def test_a_build_is_found_again(sampan, context, tmp_path):
     assert sampan("buildx", "history", "rm", record["Ref"], check=False).returncode == 1
 
 
-def test_images_in_a_registry_become_one(sampan, context, registry):
+def test_registry_images_are_merged_into_one_index(sampan, context, registry):
     (context / "Dockerfile").write_text("FROM scratch\nCOPY Dockerfile /\nARG TARGETARCH\n")
     home = f"{registry}/app"
     for name in ("amd64", "arm64"):

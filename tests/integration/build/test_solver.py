@@ -30,7 +30,7 @@ def records(engine):
 # --- side by side -----------------------------------------------------------------------------
 
 
-def test_independent_stages_run_at_the_same_time_and_are_told_in_order(built, shown):
+def test_independent_stages_run_concurrently_and_are_reported_in_order(built, shown):
     """Each waits for the other: one after the other they would never end."""
     dockerfile = (
         f"FROM busybox AS a\n{MEET.format('a', 'b')}\nFROM busybox AS b\n{MEET.format('b', 'a')}\n"
@@ -41,7 +41,7 @@ def test_independent_stages_run_at_the_same_time_and_are_told_in_order(built, sh
     assert shown("t-parallel", "cat /a /b") == "a\nb\n"
 
 
-def test_a_failing_stage_ends_the_others_and_nothing_stays(built, engine):
+def test_a_failing_stage_cancels_the_others_and_leaves_nothing(built, engine):
     dockerfile = (
         f"FROM busybox AS a\n{MEET.format('c', 'c')}; sleep 7642\n"
         f"FROM busybox AS b\n{MEET.format('d', 'c')}; exit 7\n"
@@ -54,7 +54,7 @@ def test_a_failing_stage_ends_the_others_and_nothing_stays(built, engine):
     check_gone(engine, "sleep 7642")
 
 
-def test_what_the_target_does_not_need_is_not_done(built):
+def test_steps_that_the_target_does_not_need_are_skipped(built):
     dockerfile = "FROM busybox AS a\nRUN exit 9\nFROM busybox AS b\nRUN echo fine\nFROM a\nRUN x\n"
     done = built(dockerfile, "--target", "b", "--no-cache")
     assert "exit 9" not in done.stdout
@@ -64,7 +64,9 @@ def test_what_the_target_does_not_need_is_not_done(built):
 # --- the cache --------------------------------------------------------------------------------
 
 
-def test_image_with_a_crafted_history_is_no_cache(built, made, engine, inspected, tmp_path):
+def test_an_image_with_a_crafted_history_is_not_used_as_cache(
+    built, made, engine, inspected, tmp_path
+):
     """CVE-2024-24557: it claims to be what the step makes of the base, and is the newest. Only who
     names it as a cache believes it."""
     built("FROM busybox\nCOPY x /x\n", "-t", "t-evil", files={"x": "evil\n"})
@@ -108,7 +110,7 @@ def test_squash_is_one_layer_with_the_whole_history(made, engine, context, shown
     assert (len(history), history[0]["Comment"][:13]) == (5, "merge sha256:")
 
 
-def test_prune_takes_what_is_private_and_keeps_the_users_images(built, engine, shown):
+def test_prune_removes_unshared_cache_and_keeps_user_images(built, engine, shown):
     engine.docker("builder", "prune", "-af")
     dockerfile = (
         "FROM busybox AS tools\nRUN head -c 2000000 /dev/urandom > /tool\n"
@@ -133,7 +135,7 @@ def test_prune_takes_what_is_private_and_keeps_the_users_images(built, engine, s
 
 
 @pytest.mark.parametrize("removal", [("rmi", "t-base"), ("system", "prune", "-f")])
-def test_a_removed_base_leaves_the_disk_with_the_last_step_on_it(built, engine, shown, removal):
+def test_a_removed_base_image_is_deleted_with_its_last_cached_step(built, engine, shown, removal):
     built("FROM busybox\nRUN echo base > /base\n", "-t", "t-base")
     base = engine.docker("images", "-q", "--no-trunc", "t-base").stdout.strip()
     built("FROM t-base AS a\nRUN echo a > /a\nFROM busybox\nCOPY --from=a /a /\n", "-t", "t-app")
@@ -207,7 +209,7 @@ def test_cache_export_and_import(buildkit, engine, other_engine, shown, *, base,
         forget(where, "t-far")
 
 
-def test_a_linked_layer_of_an_imported_cache_is_taken_to_another_base(
+def test_a_copy_link_layer_of_an_imported_cache_is_reused_on_another_base(
     buildkit, engine, other_engine, shown, *, base, place
 ):
     target, source = place
@@ -225,7 +227,7 @@ def test_a_linked_layer_of_an_imported_cache_is_taken_to_another_base(
         forget(where, "t-linked")
 
 
-def test_an_image_in_a_registry_is_a_cache_by_its_history(
+def test_the_history_of_a_registry_image_serves_as_cache(
     buildkit, engine, other_engine, shown, base
 ):
     """It needn't be pulled, and only layers that are used come here."""
@@ -269,7 +271,7 @@ def bring(request, engine, other_engine, tmp_path):
     return run
 
 
-def test_an_image_that_came_from_elsewhere_is_a_cache(built, buildkit, other_engine, base, bring):
+def test_an_image_built_elsewhere_serves_as_cache(built, buildkit, other_engine, base, bring):
     """The recipe of build machines: fetch the last image, build on its steps."""
     name = base.replace("base", "came")
     dockerfile = f"FROM {base}\nARG N=1\nENV A=b\nCOPY f /f\nWORKDIR /w\n"
@@ -304,11 +306,11 @@ def test_cache_with_a_wrong_layer_is_not_used(buildkit, engine, shown, base, tmp
     forget(engine, "t-bad")
 
 
-def test_cache_that_can_not_be_had_is_passed_over(buildkit):
+def test_an_unavailable_cache_is_skipped(buildkit):
     done = buildkit("FROM busybox\nRUN echo absent\n", "--cache-from", "type=local,src=nothing")
     assert "is not used" in done.stderr
 
 
-def test_an_image_that_is_no_frontend_is_told(buildkit):
+def test_an_image_that_is_not_a_frontend_is_reported(buildkit):
     failed = buildkit("# syntax=busybox\nFROM busybox\n", check=False)
     assert "busybox is not a build frontend" in failed.stderr

@@ -32,7 +32,7 @@ def test_the_daemon_and_its_monitors_have_the_stepped_clock(stepped):
         assert before_ns < gotime.parse_ns(moment) < clock.now_ns()
 
 
-def test_a_step_ends_no_start_period(stepped):
+def test_a_clock_step_does_not_end_the_health_start_period(stepped):
     engine, clock = stepped
     clock.set_ahead(0)
     check = ("--health-cmd=false", "--health-interval=50ms", "--health-retries=1")

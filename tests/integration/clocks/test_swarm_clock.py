@@ -11,7 +11,7 @@ from integration.swarm.lab import Lab
 DAY_S = 86400
 
 
-def test_neither_a_step_nor_a_pause_restarts_a_task():
+def test_neither_a_clock_step_nor_a_pause_restarts_a_task():
     lab = Lab(1)
     (node,) = lab.nodes
     clock = SteppedClock(node.home)

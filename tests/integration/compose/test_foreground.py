@@ -14,7 +14,7 @@ services:
 """
 
 
-def test_an_ended_dependency_neither_aborts_nor_decides_the_status(project):
+def test_an_exited_dependency_neither_aborts_nor_sets_the_exit_status(project):
     project.write(SUITE)
     done = project.run("up", "--abort-on-container-exit", "tests", status=7)
     assert "tests-1 exited with code 7" in done.stdout
@@ -24,7 +24,7 @@ def test_an_ended_dependency_neither_aborts_nor_decides_the_status(project):
     project.run("up", *words, status=7)
 
 
-def test_up_ends_with_the_services_that_it_shows(project):
+def test_up_exits_when_its_attached_services_exit(project):
     project.write(SUITE)
     project.run("up", "tests")
     project.run("up", "--no-attach", "db")  # helper isn't attached to by its own wish
@@ -32,7 +32,7 @@ def test_up_ends_with_the_services_that_it_shows(project):
     assert running == ["db", "helper"]
 
 
-def test_streams_are_kept_apart_and_hooks_are_heard(project):
+def test_streams_are_separate_and_hook_output_is_shown(project):
     hook = "post_start: [{command: sh -c 'echo migrating; touch /done'}]"
     wait = "until test -e /done; do sleep 0.05; done"
     project.define(web=f"command: sh -c 'echo out; echo err >&2; {wait}; sleep 1', {hook}")

@@ -42,7 +42,7 @@ jobs:
 """
 
 
-def test_hooks_run_once_before_a_service_starts_and_a_failed_one_stays(project):
+def test_hooks_run_once_before_a_service_starts_and_a_failed_hook_is_retained(project):
     project.write(HOOKS)
     failed = project.run("up", "-d", status=1, THEN="exit 4").stderr
     assert "web pre_start[1] hook exited with status 4. Its last lines:\n  last words" in failed
@@ -97,7 +97,7 @@ def test_an_interrupt_removes_the_running_hook(project, lines):
     assert "pre_start" not in project.engine.sampan("ps", "-a").stdout
 
 
-def test_a_manual_job_runs_after_its_dependencies_and_stays_if_it_fails(project):
+def test_a_manual_job_runs_after_its_dependencies_and_is_retained_if_it_fails(project):
     project.write(JOBS)
     assert project.run("run", "second").stdout == "first\nsecond\n"
     assert len(project.ids()) == 1
@@ -130,7 +130,7 @@ def test_scheduled_jobs_follow_the_file(project):
     project.run("down")
 
 
-def test_a_mistake_in_a_schedule_leaves_the_job_that_works(project):
+def test_an_invalid_schedule_keeps_the_existing_job(project):
     project.write(JOBS)
     project.run("up", "-d")
     assert "invalid schedule" in project.run("up", "--dry-run", status=1, CRON="0 25 * * *").stderr

@@ -84,7 +84,7 @@ secrets:
     assert "token" in project.run("build", "--no-cache", "app", status=1, **more).stderr
 
 
-def test_builds_reach_the_users_agent(project):
+def test_builds_can_use_the_ssh_agent_of_the_user(project):
     words = subprocess.run(
         ["ssh-agent", "-s"], capture_output=True, text=True, check=True
     ).stdout.split(";")
@@ -101,7 +101,7 @@ def test_builds_reach_the_users_agent(project):
     assert project.run("run", "--rm", "-T", "app").stdout == "there\n"
 
 
-def test_the_bake_file_is_docker_composes(project):
+def test_the_bake_file_matches_docker_compose(project):
     project.write("x", "s.txt")
     project.write(
         """

@@ -3,7 +3,7 @@
 WEB = "depends_on: {db: {condition: service_started, restart: true}}"
 
 
-def test_a_named_project_is_found_by_its_labels_whatever_the_folder_has(project):
+def test_a_named_project_is_found_by_its_labels_whatever_the_directory_has(project):
     project.define(db="", web=WEB)
     project.run("up", "-d")
     for other in ("services: {other: {image: busybox}}", "services: ["):
@@ -17,7 +17,7 @@ def test_a_named_project_is_found_by_its_labels_whatever_the_folder_has(project)
     assert project.run("ps", "-aq").stdout == ""
 
 
-def test_a_missing_env_file_stops_only_what_needs_it(project):
+def test_a_missing_env_file_fails_only_commands_that_need_it(project):
     project.define(db="", web=f"{WEB}, env_file: web.env")
     project.run("up", "-d", "db")
     for words in (["ps"], ["logs"], ["restart"], ["stop", "db"], ["start"], ["run", "--rm", "db"]):
@@ -39,7 +39,7 @@ def test_a_renamed_service_keeps_its_container_name(project):
     assert "already in use by service" in project.run("up", "-d", status=1).stderr
 
 
-def test_a_changed_network_leaves_containers_what_they_have(project):
+def test_a_network_change_preserves_container_data_and_aliases(project):
     project.define("networks: {default: {labels: {a: old}}}", db="", web=WEB)
     project.run("up", "-d")
     project.run("exec", "db", "touch", "/kept")

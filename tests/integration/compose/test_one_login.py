@@ -56,7 +56,7 @@ def test_a_key_that_may_not_forward_stays_within_the_limit_of_logins(laptop):
     assert laptop.sampan("compose", "ps", "-q").stdout == ""
 
 
-def test_a_killed_client_leaves_neither_login_nor_folder(laptop):
+def test_a_killed_client_leaves_neither_login_nor_directory(laptop):
     with tempfile.TemporaryDirectory() as folder:
         command = laptop.make_command(SAMPAN, "events")
         variables = laptop.environment | {"TMPDIR": folder}

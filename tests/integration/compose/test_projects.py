@@ -45,7 +45,7 @@ def test_up_orders_by_health_injects_secrets_and_is_idempotent(project, lines):
     assert said.index("proj-app-1  Stopped") < said.index("proj-db-1  Stopping")
 
 
-def test_either_tool_takes_over_what_the_other_made(project):
+def test_sampan_and_docker_compose_adopt_each_others_projects(project):
     side = """
   side:
     image: busybox
@@ -115,7 +115,7 @@ def test_down_leaves_services_whose_profile_is_off(project):
     project.run("--profile", "more", "down")
 
 
-def test_the_foreground_ends_with_the_status_of_the_service_named(project):
+def test_foreground_up_exits_with_the_status_of_the_named_service(project):
     project.define(t="command: sh -c 'echo testing; exit 9'", other="")
     done = project.run("up", "--exit-code-from", "t", status=9)
     assert "t-1      | testing" in done.stdout
@@ -147,7 +147,7 @@ def test_logs_are_followed_over_a_restart(project, lines):
     assert process.returncode == 0
 
 
-def test_run_starts_dependencies_and_like_exec_takes_variables_and_returns_the_status(project):
+def test_run_starts_dependencies_and_like_exec_accepts_env_and_returns_the_status(project):
     project.define(db="", job="command: 'false', depends_on: [db], ports: ['1'], restart: always")
     project.write("FROM_FILE=file\n", ".env")
     words = ("-e", "FROM_FILE", "-e", "OURS", "-e", "G=given")
@@ -168,7 +168,7 @@ def test_build_names_labels_and_runs_the_image(project):
     assert "Image proj-app:latest  Removed" in project.run("down", "--rmi", "local").stderr
 
 
-def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(project):
+def test_kill_and_exec_include_one_off_containers_but_rm_and_down_do_not(project):
     project.define(web="")
     project.run("up", "-d")
     project.run("run", "-d", "--name", "once", "web", "sleep", "300")
@@ -181,7 +181,7 @@ def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(pr
     assert project.engine.read_state("once")["Status"] == "exited"
 
 
-def test_start_begins_with_what_a_service_needs_and_hooks_frame_its_run(project):
+def test_start_starts_dependencies_first_and_hooks_run_at_start_and_stop(project):
     hook = "[{command: sh -c 'echo %s >> /out/log'}]"
     hooks = f"post_start: {hook % 'started'}, pre_stop: {hook % 'stopping'}"
     project.define(db="", web="depends_on: [db]", other=f"volumes: ['./out:/out'], {hooks}")

@@ -41,7 +41,7 @@ def read(laptop, script=READ):
     return laptop.sampan("exec", "shop-web-1", "sh", "-c", script).stdout
 
 
-def test_files_travel_and_a_rollback_brings_the_old_ones_back(laptop):
+def test_files_are_uploaded_and_a_rollback_restores_the_previous_files(laptop):
     define_all(laptop, pre_start=[HOOK], **{"x-sampan": {"update": {"monitor": "0s"}}})
     (laptop.path / "app.conf").mkdir(parents=True)  # as an earlier deploy has left it
     laptop.sampan("compose", "up", "-d")
@@ -62,7 +62,7 @@ def test_files_travel_and_a_rollback_brings_the_old_ones_back(laptop):
     assert [path.name for path in laptop.path.iterdir()] == ["app.conf"]
 
 
-def test_no_empty_folder_replaces_a_sent_file(laptop):
+def test_no_empty_directory_replaces_a_sent_file(laptop):
     define_all(laptop)
     laptop.sampan("compose", "up", "-d")
     (laptop.folder / "app.conf").unlink()
@@ -80,7 +80,7 @@ def test_create_and_run_send_files_through_a_mounted_socket(engine, laptop):
     assert laptop.sampan("compose", "run", "--rm", "web", *READ.split()).stdout == "2222"
 
 
-def test_a_path_that_the_server_has_keeps_its_meaning(engine, laptop):
+def test_a_path_that_exists_on_the_server_is_mounted_from_the_server(engine, laptop):
     laptop.environment["DOCKER_HOST"] = engine.host
     define_all(laptop)
     laptop.sampan("compose", "up", "-d")
@@ -134,7 +134,7 @@ def test_a_backup_brings_the_sent_files_to_another_engine(tmp_path):
         assert second.sampan("exec", "shop-web-1", *READ.split()).stdout == "1111"
 
 
-def test_what_is_writable_never_travels(engine, laptop):
+def test_writable_mounts_are_never_uploaded(engine, laptop):
     laptop.environment["DOCKER_HOST"] = engine.host
     write_all(laptop, "1")
     define(laptop, volumes=["./app.conf:/etc/app.conf"])

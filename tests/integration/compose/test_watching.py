@@ -34,7 +34,7 @@ def interrupt(process):
 
 
 @pytest.mark.parametrize("prune", [True, False])
-def test_rebuild_makes_image_and_container_new(project, watch, lines, prune):
+def test_rebuild_replaces_the_image_and_the_container(project, watch, lines, prune):
     process, _ = watch("action: rebuild", "watch", f"--prune={str(prune).lower()}", keys=BUILD)
     before = project.ids()
     project.write("two", "src/a")
@@ -55,7 +55,7 @@ def test_sync_copies_changed_files_and_removes_those_that_are_gone(project, watc
     eventually(lambda: read(project, "find /app -type f") == "/app/sub/b\n")
 
 
-def test_a_new_folder_is_synced_through_a_link_of_its_name_before_the_restart(
+def test_a_new_directory_is_synced_through_a_same_named_symlink_before_the_restart(
     project, watch, lines
 ):
     process, _ = watch(f"action: sync+restart, {ACTING}")
@@ -69,13 +69,13 @@ def test_a_new_folder_is_synced_through_a_link_of_its_name_before_the_restart(
     assert read(project, "cat /real/b") == "two"
 
 
-def test_sync_and_exec_runs_the_command_there(project, watch):
+def test_sync_and_exec_runs_the_command_in_the_container(project, watch):
     watch(f"action: sync+exec, {ACTING}")
     project.write("two", "src/a")
     eventually(lambda: read(project, "cat /b") == "two")
 
 
-def test_up_watches_beside_the_logs(project, watch, lines):
+def test_up_watches_while_it_streams_logs(project, watch, lines):
     process, seen = watch(f"action: sync+restart, {ACTING}", "up", "--watch")
     if not any("begun" in line for line in seen):
         lines(process, "begun")

@@ -16,7 +16,7 @@ def mount_points(world):
     return list(world.paths.rootfs_mounts.iterdir())
 
 
-async def test_what_was_read_of_a_removed_container_is_not_taken_for_whole(world):
+async def test_a_partial_read_of_a_removed_container_is_not_treated_as_complete(world):
     identifier = await world.create("true", Binds=["data:/v"])
     _, files = await world.archives.get(identifier, "/bin")
     exported = world.changes.export(identifier)
@@ -30,7 +30,7 @@ async def test_what_was_read_of_a_removed_container_is_not_taken_for_whole(world
     assert mount_points(world) == []
 
 
-async def test_no_removal_comes_between_a_mount_and_a_view_of_it(world):
+async def test_removal_cannot_race_between_mounting_and_opening_the_rootfs(world):
     identifier = await world.create("true")
     looking = threading.Event()
     goes_on = threading.Event()
@@ -62,7 +62,7 @@ async def test_a_mount_of_a_removed_container_leaves_no_directory(world):
     assert mount_points(world) == []
 
 
-async def test_a_start_takes_mount_points_away_and_no_files(world):
+async def test_a_start_removes_mount_points_but_no_files(world):
     """Whatever is found there must not keep the daemon from starting."""
     (world.paths.rootfs_mounts / "left" / "v" / "w").mkdir(parents=True)
     (world.paths.rootfs_mounts / "kept").mkdir()
@@ -76,7 +76,7 @@ def is_read_only(root):
     return bool(os.statvfs(root).f_flag & os.ST_RDONLY)
 
 
-async def test_who_only_reads_has_a_read_only_mount(world):
+async def test_a_reader_gets_a_read_only_mount(world):
     """The end of a writable one waits for the disk."""
     container = world.registry.get(await world.create("true"))
     for is_laid in (False, True):  # what every container has is made for the first who looks
@@ -111,7 +111,7 @@ async def test_a_mount_point_that_is_missing_is_made_for_a_reader(world):
             assert (root / "deep" / "er").is_dir()
 
 
-async def test_a_stalled_copy_or_export_leaves_its_container_free(world):
+async def test_a_stalled_copy_or_export_does_not_lock_its_container(world):
     identifier = await world.create("true")
     begun = asyncio.Event()
 

@@ -36,7 +36,7 @@ async def await_writing(world, identifier):
     await eventually(lambda: world.log(identifier) != before)
 
 
-async def test_it_lasts_until_the_last_holder_leaves_and_shows_nowhere(world):
+async def test_a_freeze_is_invisible_and_lasts_until_the_last_holder_releases_it(world):
     health = {"Healthcheck": HealthConfig(Test=["CMD", "true"], Interval=10**7, Retries=1)}
     db = await world.run(*WRITE, config=health)
     other = await world.run(*WRITE, name="other")
@@ -51,7 +51,7 @@ async def test_it_lasts_until_the_last_holder_leaves_and_shows_nowhere(world):
     assert not {"pause", "unpause", "health_status: unhealthy"} & set(world.story(db))
 
 
-async def test_starts_and_a_users_pause_wait_for_its_end(world, tmp_path):
+async def test_start_and_pause_wait_for_the_end_of_a_freeze(world, tmp_path):
     db = await world.run(*WRITE)
     paused = await world.run(*WRITE)
     await world.pauser.pause(paused)
@@ -69,7 +69,7 @@ async def test_starts_and_a_users_pause_wait_for_its_end(world, tmp_path):
     assert not await is_writing(world, db)
 
 
-async def test_a_stop_waits_for_a_while_and_a_kill_breaks_it(world, monkeypatch):
+async def test_stop_waits_a_limited_time_for_a_freeze_and_kill_interrupts_it(world, monkeypatch):
     first, second, third = [await world.run(*WRITE) for _ in range(3)]
     async with hold(world) as held:
         stop = asyncio.create_task(world.stopper.stop(first))
@@ -84,7 +84,7 @@ async def test_a_stop_waits_for_a_while_and_a_kill_breaks_it(world, monkeypatch)
     assert world.state(second).exit_code != 137
 
 
-async def test_it_waits_for_an_update_of_either_half(world):
+async def test_a_freeze_of_the_old_or_new_container_waits_for_the_update(world):
     old = await world.create(*WRITE, name="db")
     new = await world.run(*WRITE, name="other")
     await world.registry.update(
@@ -98,7 +98,7 @@ async def test_it_waits_for_an_update_of_either_half(world):
 
 
 @pytest.mark.parametrize("monitor_thaws", [True, False])
-async def test_it_ends_with_the_daemon(world, monitor_thaws):
+async def test_a_freeze_ends_when_the_daemon_exits(world, monitor_thaws):
     db = await world.run(*WRITE)
     task = world.live.get_task(db)
     if not monitor_thaws:  # as those of the first release
@@ -115,7 +115,7 @@ async def test_it_ends_with_the_daemon(world, monitor_thaws):
     await holding.__aexit__(None, None, None)
 
 
-async def test_a_restart_policy_waits_while_somebody_is_alone_in_the_data(world, tmp_path):
+async def test_a_restart_policy_waits_for_an_exclusive_claim_on_the_data(world, tmp_path):
     looping = await world.run("true", restart="always", Binds=[f"{tmp_path}:/data"])
     place = DataLocation("data", tmp_path)
     async with world.shared["claims"].claim_exclusive([place], "restored", excluded_ids=[looping]):
@@ -128,7 +128,7 @@ async def test_a_restart_policy_waits_while_somebody_is_alone_in_the_data(world,
     await world.stopper.stop(looping)
 
 
-async def test_an_exec_waits_for_its_end(world):
+async def test_an_exec_waits_for_the_end_of_a_freeze(world):
     db = await world.run(*WRITE)
     async with hold(world):
         creating = asyncio.create_task(world.execs.create(db, ExecCreate(Cmd=["true"])))

@@ -16,7 +16,7 @@ from sampan.store.metadata import Documents
 pytestmark = pytest.mark.anyio
 
 
-async def test_ends_that_nobody_saw_are_recorded(world):
+async def test_exits_while_the_daemon_was_down_are_recorded(world):
     ended = await world.run("sh", "-c", "sleep 0.5; exit 7")
     removed = await world.run("sh", "-c", "sleep 0.5; exit 8", AutoRemove=True)
     again = await world.run("sh", "-c", "echo up; sleep 0.5; exit 9", restart="on-failure")
@@ -31,7 +31,7 @@ async def test_ends_that_nobody_saw_are_recorded(world):
     await eventually(lambda: world.log(again).count("up") >= 2)
 
 
-async def test_a_reboot_ends_everything_and_policies_start_again(world):
+async def test_a_reboot_stops_all_containers_and_restart_policies_start_them(world):
     plain = await world.run("sleep", "60")
     always = await world.run("sleep", "60", restart="always")
     unless = await world.run("sleep", "60", restart="unless-stopped")
@@ -85,7 +85,7 @@ async def test_a_start_that_was_not_committed_is_undone(world):
     assert world.state(kept).status == "running"
 
 
-async def test_an_uncommitted_start_may_end_before_it_is_undone(world, monkeypatch):
+async def test_a_container_may_exit_before_its_uncommitted_start_is_undone(world, monkeypatch):
     temporary = await world.create("sleep", "60", AutoRemove=True)
     before = world.registry.get(temporary)
     await world.starter.start(temporary)
@@ -128,7 +128,7 @@ async def test_an_interrupted_removal_is_finished(world):
     assert not world.paths.home(identifier).exists()
 
 
-async def test_one_that_can_not_be_restored_keeps_nobody_down_and_loses_nothing(world, monkeypatch):
+async def test_an_unrestorable_container_blocks_no_others_and_loses_nothing(world, monkeypatch):
     lost = await world.run("sleep", "60")
     other = await world.run("sleep", "60")
     adopt = TaskService.adopt

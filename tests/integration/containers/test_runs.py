@@ -38,7 +38,7 @@ def network_namespace(pid):
     return f"{Path(f'/proc/{pid}/ns/net').readlink()}\n"
 
 
-async def test_a_run_tells_its_story_in_order(world):
+async def test_a_run_emits_its_events_in_order(world):
     identifier = await world.run("sh", "-c", "echo hello; exit 3", name="story")
     assert await world.ended(identifier) == 3
     assert world.log(identifier) == "hello\n"
@@ -71,7 +71,9 @@ async def test_auto_removed_containers_leave_nothing(world):
         ("/etc/passwd", 126, "permission denied"),
     ],
 )
-async def test_a_command_that_cannot_run_is_told_and_kept(world, command, code, text):
+async def test_the_error_of_a_command_that_cannot_run_is_reported_and_stored(
+    world, command, code, text
+):
     identifier = await world.create(command)
     with pytest.raises(CommandNotStarted, match=text) as failure:
         await world.starter.start(identifier)
@@ -107,7 +109,7 @@ async def test_a_taken_port_leaves_the_second_container_created(world):
     assert world.registry.get(second).ports[0].host_port == int(port)
 
 
-async def test_names_are_unique_and_come_back(world):
+async def test_names_are_unique_and_reusable_after_removal(world):
     first = await world.create("true", name="one")
     with pytest.raises(ContainerNameTaken, match=first):
         await world.create("true", name="one")
@@ -187,7 +189,7 @@ async def test_pause_freezes_and_a_stop_thaws(world):
     assert world.state(identifier).status == "exited"
 
 
-async def test_force_removes_what_restarts_all_the_time(world):
+async def test_force_removes_a_container_in_a_restart_loop(world):
     identifier = await world.run("false", restart="always")
     await eventually(lambda: world.state(identifier).restarting)
     with pytest.raises(CannotRemove, match="is restarting"):
@@ -232,7 +234,7 @@ async def test_network_modes(world):
         await world.starter.start(missing)
 
 
-async def test_links_bring_names_and_environment(world):
+async def test_links_provide_hostnames_and_environment_variables(world):
     config = {"Env": ["TOKEN=t"], "ExposedPorts": {"80/tcp": {}}}
     target = await world.run("sleep", "60", name="db1", config=config)
     address = world.registry.get(target).networks["bridge"].endpoint.ipv4
@@ -251,7 +253,7 @@ async def test_links_bring_names_and_environment(world):
     await world.starter.start(user)
 
 
-async def test_namespaces_of_others(world):
+async def test_joining_the_namespaces_of_other_containers(world):
     script = "echo x > /dev/shm/f; sleep 77"
     donor = await world.run("sh", "-c", script, IpcMode="shareable", name="donor")
     shm = world.paths.shm(donor) / "f"
@@ -266,7 +268,7 @@ async def test_namespaces_of_others(world):
     assert not world.paths.shm(donor).exists()
 
 
-async def test_who_attached_before_the_start_misses_nothing(world):
+async def test_a_client_attached_before_the_start_misses_no_output(world):
     identifier = await world.create("sh", "-c", "read x; echo got $x", config={"OpenStdin": True})
     early = world.hub.register(identifier, stdin=True, stdout=True, stderr=True)
     gone = world.hub.register(identifier, stdin=False, stdout=True, stderr=True)
@@ -285,7 +287,7 @@ async def test_who_attached_before_the_start_misses_nothing(world):
     assert await waiting.stream() is None
 
 
-async def test_the_output_of_who_attached_ends_with_the_run(world):
+async def test_the_attach_stream_closes_when_the_container_exits(world):
     attacher = ContainerAttacher(**world.shared, hub=world.hub, logs=None)
     options = AttachOptions(stdout=True, stderr=True, stream=True)
     identifier = await world.create("sh", "-c", "echo x; exec >&- 2>&-; sleep 0.3; exit 3")
@@ -305,7 +307,7 @@ async def test_the_output_of_who_attached_ends_with_the_run(world):
     await session.aclose()
 
 
-async def test_starts_stops_and_removals_at_once_end_in_order(world):
+async def test_concurrent_starts_stops_and_removals_leave_a_consistent_state(world):
     identifier = await world.create("sleep", "60")
     starts = [world.starter.start(identifier) for _ in range(3)]
     outcomes = await asyncio.gather(*starts, return_exceptions=True)
@@ -327,7 +329,7 @@ async def test_starts_stops_and_removals_at_once_end_in_order(world):
     await eventually(lambda: nothing_left(world, identifier))
 
 
-async def test_a_client_that_goes_away_does_not_stop_the_start(world):
+async def test_a_client_disconnect_does_not_cancel_the_start(world):
     identifier = await world.create("sleep", "60")
     starting = asyncio.create_task(world.starter.start(identifier))
     await asyncio.sleep(0.005)
@@ -336,7 +338,7 @@ async def test_a_client_that_goes_away_does_not_stop_the_start(world):
     await eventually(lambda: world.state(identifier).status == "running")
 
 
-async def test_limits_that_cannot_be_kept_are_taken_back(world, monkeypatch):
+async def test_limits_that_cannot_be_stored_are_reverted(world, monkeypatch):
     identifier = await world.run("sleep", "60", PidsLimit=50)
     group = world.updater.live.get_task(identifier).spec.cgroup_path
 

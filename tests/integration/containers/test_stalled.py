@@ -28,7 +28,7 @@ async def test_starts_that_hang_on_a_bind_hold_up_no_other_container(world, monk
         await asyncio.gather(*starts)
 
 
-async def test_at_shutdown_a_container_waits_for_its_own_users_alone(world):
+async def test_at_shutdown_a_container_waits_only_for_its_own_dependents(world):
     deaf = await world.run("sleep", "600", config={"StopTimeout": 600})
     owner = await world.run("sleep", "600", name="owner", config={"StopTimeout": 0})
     user = await world.run("sleep", "600", NetworkMode="container:owner", config={"StopTimeout": 0})

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.anyio
 
 
 @pytest.mark.parametrize("verb", ["stop", "kill"])
-async def test_a_start_that_is_underway_is_ended_by_whoever_asks(world, verb):
+async def test_a_container_can_be_stopped_while_it_is_starting(world, verb):
     identifier = await world.create("sleep", "60")
     starting = await world.begin_start(identifier)
     await (world.stopper.stop(identifier, 0) if verb == "stop" else world.stopper.kill(identifier))
@@ -58,7 +58,7 @@ async def test_containers_that_are_started_at_once_find_the_owner_of_their_netwo
     assert world.state(shared).status == "running"
 
 
-async def test_after_a_reboot_owners_come_first_and_everybody_comes(world):
+async def test_after_a_reboot_all_containers_start_with_namespace_owners_first(world):
     async def run(name, **host):
         return await world.run("sleep", "60", name=name, restart="always", **host)
 
@@ -84,7 +84,7 @@ async def test_after_a_reboot_owners_come_first_and_everybody_comes(world):
     await eventually(lambda: all(world.state(name).status == "running" for name in names))
 
 
-async def test_what_waits_for_its_owner_after_a_reboot_can_be_stopped(world):
+async def test_a_container_waiting_for_its_namespace_owner_after_a_reboot_can_be_stopped(world):
     once = "test -e /up && exit 1; touch /up; sleep 60"
     await world.run("sh", "-c", once, name="vpn", restart="always")
     await world.run("sleep", "60", name="app", NetworkMode="container:vpn", restart="always")
@@ -96,7 +96,7 @@ async def test_what_waits_for_its_owner_after_a_reboot_can_be_stopped(world):
         await world.starter.start("app")
 
 
-async def test_on_failure_restarts_so_many_times(world):
+async def test_on_failure_restarts_up_to_the_maximum_retry_count(world):
     policy = RestartSettings(Name="on-failure", MaximumRetryCount=2)
     identifier = await world.run("sh", "-c", "echo try; exit 1", RestartPolicy=policy)
     await eventually(lambda: world.story(identifier).count("die") == 3)
@@ -110,7 +110,7 @@ async def test_on_failure_restarts_so_many_times(world):
     assert world.registry.get(fine).restart_count == 0
 
 
-async def test_a_stop_at_any_moment_of_a_restart_holds(world):
+async def test_a_stop_at_any_point_of_a_restart_takes_effect(world):
     starts = {}
     for pause_s in (0, 0.01, 0.03, 0.06, 0.1, 0.15):
         identifier = await world.run("true", restart="always")
@@ -140,7 +140,7 @@ async def test_kill_reaches_a_run_that_a_policy_is_just_starting(world, name):
 
 
 @pytest.mark.parametrize("verb", ["stop", "kill", "remove"])
-async def test_a_wish_that_is_being_written_while_a_policy_decides_holds(world, verb):
+async def test_a_stop_or_removal_that_races_with_the_restart_policy_takes_effect(world, verb):
     identifier = await world.run("sh", "-c", "sleep 0.2; exit 1", restart="always")
     async with world.registry.lock(identifier):
         await asyncio.sleep(0.7)  # it has ended: what handles that waits for the lock

@@ -107,7 +107,7 @@ def test_detached_daemon_answers_when_the_command_returns(tmp_path):
     assert 0 < (tmp_path / "data/daemon.log").stat().st_size < MAX_LOG_BYTES
 
 
-def test_killed_daemon_leaves_nothing_in_the_way_and_a_stopped_one_no_files(start, tmp_path):
+def test_a_killed_daemon_can_restart_and_a_stopped_daemon_leaves_no_files(start, tmp_path):
     first = start().ready()
     identity = first.info()["ID"]
     first.end(signal.SIGKILL)
@@ -133,7 +133,7 @@ def test_second_daemon_on_a_data_root_or_an_exec_root_is_refused(start, tmp_path
 
 
 @pytest.mark.parametrize("invalid", [{"nosuch": 1}, {"default-runtime": "mine"}])
-def test_hangup_takes_over_all_of_the_file_or_nothing(start, invalid):
+def test_sighup_reloads_the_config_file_atomically(start, invalid):
     daemon = start().ready()
     assert daemon.info()["Labels"] == []
     settings = {"runtimes": {"mine": {"path": "crun"}}, "default-runtime": "mine", "mtu": 1400}
@@ -145,7 +145,7 @@ def test_hangup_takes_over_all_of_the_file_or_nothing(start, invalid):
     assert (info["Labels"], info["Debug"], info["DefaultRuntime"]) == (["a=b"], True, "mine")
 
 
-def test_reload_is_an_event_and_reaches_registries_and_the_log(start):
+def test_reload_emits_an_event_and_applies_registry_and_log_settings(start):
     daemon = start().ready()
     now = time.time()
     settings = {"insecure-registries": ["reg.test:5000"], "registry-mirrors": ["http://m.test"]}

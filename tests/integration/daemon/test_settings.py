@@ -31,7 +31,7 @@ def engine(tmp_path):
         yield made
 
 
-def test_containers_get_the_daemons_defaults_and_end_with_it(engine, tmp_path):
+def test_containers_get_the_daemon_defaults_and_stop_with_the_daemon(engine, tmp_path):
     step = f"[ $(readlink /proc/self/ns/cgroup) != '{Path('/proc/self/ns/cgroup').readlink()}' ]"
     (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN {step}\n")
     engine.sampan("build", "-q", tmp_path)

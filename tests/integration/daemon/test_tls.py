@@ -66,14 +66,14 @@ def program(request):
 
 
 @pytest.mark.parametrize("certificate", ["stranger", None])
-def test_client_without_a_certificate_of_ours_is_turned_away(guarded, program, certificate):
+def test_a_client_without_a_trusted_certificate_is_rejected(guarded, program, certificate):
     flags = [flag for flag in guarded.flags(certificate) if "/None." not in flag]
     done = guarded.run(program, "ps", flags=flags, check=False)
     assert done.returncode != 0
     assert b"certificate" in done.stderr or b"alert" in done.stderr.lower()
 
 
-def test_plain_client_is_told_about_tls(guarded):
+def test_a_plain_http_client_gets_a_tls_hint(guarded):
     done = guarded.run(docker_cli(), "ps", flags=guarded.flags()[-2:], check=False)
     assert done.returncode == 1
     assert b"Client sent an HTTP request to an HTTPS server" in done.stderr
@@ -88,7 +88,7 @@ def test_end_of_stdin_leaves_the_output_open(guarded, program):
     assert done.stdout == data
 
 
-def test_bytes_go_both_ways_at_once(guarded, program):
+def test_streams_are_full_duplex(guarded, program):
     data = os.urandom(8 * MEGABYTE)
     done = guarded.run(program, "run", "--rm", "-i", BUSYBOX, "cat", stdin=data)
     assert done.stdout == data

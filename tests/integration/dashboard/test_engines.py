@@ -43,7 +43,7 @@ def test_a_laptop_sees_an_engine_through_ssh_with_few_logins(file_engine, tmp_pa
         eventually(lambda: sshd.log.read_text().count("Disconnected from") > logins)
 
 
-def test_the_pages_wait_for_an_engine_that_is_away_and_refuse_an_old_one(tmp_path):
+def test_the_dashboard_waits_for_an_unreachable_engine_and_refuses_an_old_one(tmp_path):
     engine = Engine()
     engine.program = find_program("42acd119")
     with Served(engine.host, tmp_path) as served:
@@ -58,7 +58,7 @@ def test_the_pages_wait_for_an_engine_that_is_away_and_refuse_an_old_one(tmp_pat
     assert refused.stderr.startswith("this engine has no dashboard: it is Docker, or an older")
 
 
-def test_the_list_of_updates_asks_no_registry(file_engine, tmp_path):
+def test_the_update_list_queries_no_registry(file_engine, tmp_path):
     hour = (time.localtime().tm_hour + 12) % 24  # the engine itself doesn't check before then
     labels = (
         "-l",
@@ -76,7 +76,7 @@ def test_the_list_of_updates_asks_no_registry(file_engine, tmp_path):
         assert "app:1.0.0 → 1.1.0 waits for the window" in served.read("safety")
 
 
-def test_a_start_that_fails_says_why(file_engine):
+def test_a_failed_start_reports_the_reason(file_engine):
     def start(address):
         return file_engine.sampan("dashboard", "--listen", address, check=False).stderr
 

@@ -87,7 +87,7 @@ def test_an_empty_engine_shows_how_to_begin(night):
         assert text in night.empty
 
 
-def test_the_overview_says_what_status_says(night):
+def test_the_overview_matches_the_status_command(night):
     *lines, containers, _machine, _memory, _disk, _backup = list_said(night, "status")
     sentences = [line for line in lines if " why " not in line]  # the page has links for these
     page = AGE.sub("", night.served.read())
@@ -116,7 +116,7 @@ def test_the_overview_is_filtered_and_sorted(night):
     assert "Look for it in the history" in night.served.read("?q=nothing")
 
 
-def test_a_service_s_page_says_what_why_says(night):
+def test_the_service_page_matches_the_why_command(night):
     first, now, *rest = list_said(night, "why", "shop/web")
     page = night.served.read("service?name=shop-web-1")
     assert "failed to update from 1.4.1 to 1.5.0" in first
@@ -157,7 +157,7 @@ def test_a_wrong_address_is_explained(night, query, status, said):
     assert said in night.served.read(f"service?{query}", status)
 
 
-def test_safety_has_backups_updates_jobs_snapshots_and_the_trash(night):
+def test_the_safety_page_shows_backups_updates_jobs_snapshots_and_the_trash(night):
     page = night.served.read("safety")
     for pattern in (
         "The last good backup is .* old",
@@ -195,7 +195,7 @@ def test_a_command_can_be_pasted_whatever_a_name_holds(night, shell, tmp_path):
     assert not (tmp_path / "pwned").exists()
 
 
-def test_only_the_key_s_holder_is_admitted_and_only_by_our_address(night):
+def test_access_requires_the_key_and_the_dashboard_address(night):
     served = night.served
     place = served.place
     entry = served.entry
@@ -265,7 +265,7 @@ def test_a_small_chart_shows_its_value_under_the_pointer(night, browser, tmp_pat
     assert re.fullmatch(rf"\d\d:\d\d: {values[step]}", shown)
 
 
-def test_the_overview_refreshes_itself_and_keeps_the_keyboard_s_place(night, browser):
+def test_the_overview_refreshes_automatically_and_keeps_the_keyboard_focus(night, browser):
     browser.send("Emulation.setScriptExecutionDisabled", value=False)
     browser.open(night.served.home)
     for _ in range(5):

@@ -24,7 +24,7 @@ def served(engine):
         yield running
 
 
-def test_safety_says_where_backups_go(engine, served, tmp_path):
+def test_the_safety_page_shows_the_backup_destination(engine, served, tmp_path):
     engine.sampan("backup", "--to", tmp_path / "backups")
     assert f"Backups go to {tmp_path}/backups" in served.read("safety")
 

@@ -145,7 +145,7 @@ def test_another_engine_gets_the_same_definitions(source, tmp_path):
 
 
 @pytest.mark.parametrize("client", ["sampan", "docker"])
-def test_injected_files_come_back_as_they_were_given(source, tmp_path, client):
+def test_injected_files_are_restored_unchanged(source, tmp_path, client):
     up(source, tmp_path, client)
     source.docker("exec", "p-web-1", "sh", "-c", "echo edited > /spool/app.conf")
     source.docker("stop", "p-web-1")

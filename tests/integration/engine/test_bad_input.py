@@ -125,7 +125,7 @@ def test_damaged_archives_are_refused_by_load(engine, form):
     assert message in refuse(engine.docker, "load", stdin=data)
 
 
-def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine):
+def test_load_refuses_layers_that_do_not_match_the_config(engine):
     config = {"os": "linux", "architecture": "amd64"}
     config["rootfs"] = {"type": "layers", "diff_ids": [digest_of(b"something else")]}
     manifest = [{"Config": "c.json", "RepoTags": ["evil:latest"], "Layers": ["l.tar"]}]
@@ -166,7 +166,7 @@ def _cut_off(handler, blob):
         (lambda handler, _: handler.send_error(404), "404"),
     ],
 )
-def test_pull_takes_no_layer_but_the_right_one(engine, fault, message):
+def test_pull_rejects_a_mismatched_layer(engine, fault, message):
     with ScriptedRegistry() as registry:
         name = registry.add(
             "app", layer_tar({"small": b"x"}), layer_tar({"big": os.urandom(100_000)})
@@ -178,7 +178,7 @@ def test_pull_takes_no_layer_but_the_right_one(engine, fault, message):
     engine.docker("rmi", name)
 
 
-def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine):
+def test_pull_rejects_a_mismatched_manifest_or_config(engine):
     with ScriptedRegistry() as registry:
         name = registry.add("app", layer_tar({"small": b"x"}))
         good = registry.manifests["app/latest"]
@@ -219,7 +219,7 @@ def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine):
         ("FROM Bad\n", 1, "must be lowercase"),
     ],
 )
-def test_dockerfile_mistakes_are_told_with_their_line(engine, text, status, message):
+def test_dockerfile_errors_are_reported_with_their_line(engine, text, status, message):
     context = make_tar({"Dockerfile": text.encode()})
     assert message in refuse(
         engine.docker, "build", "-t", "half", "-", stdin=context, status=status
@@ -267,7 +267,7 @@ CREATE = "POST /v1.51/containers/create"
         ("POST /v1.51/containers/box/exec", b'{"Cmd": ["a"], "ConsoleSize": [-1, 1]}', 400),
     ],
 )
-def test_requests_that_cannot_be_right_get_a_4xx(engine, request_line, body, status):
+def test_invalid_requests_get_a_4xx(engine, request_line, body, status):
     with closing(engine.http()) as connection:
         connection.request(*request_line.split(), body, {"Content-Type": "application/json"})
         answer = connection.getresponse()

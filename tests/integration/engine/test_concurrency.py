@@ -32,7 +32,7 @@ def _at_once(engine, commands, *, check=True):
         )
 
 
-def test_twenty_runs_side_by_side_are_all_well(engine):
+def test_twenty_concurrent_runs_all_succeed(engine):
     run = "run --rm -p 127.0.0.1:0:80 busybox sh -c 'hostname -i; echo {}'"
     done = _at_once(engine, [run.format(number) for number in range(20)])
     assert [int(result.stdout.split()[1]) for result in done] == list(range(20))
@@ -46,12 +46,12 @@ def test_twenty_containers_have_addresses_of_their_own(engine):
     assert len(set(addresses)) == 20
 
 
-def test_one_name_is_given_once(engine):
+def test_a_name_is_assigned_only_once(engine):
     results = _at_once(engine, ["create --name same busybox true"] * 10, check=False)
     assert sorted(done.returncode for done in results) == [0] + [1] * 9
 
 
-def test_one_host_port_is_given_once(engine):
+def test_a_host_port_is_allocated_only_once(engine):
     address = start_page(engine.docker, "first")
     engine.docker("rm", "-f", "first")
     results = _at_once(engine, [f"run -d -p {address}:80 busybox sleep 100"] * 6, check=False)
@@ -59,7 +59,7 @@ def test_one_host_port_is_given_once(engine):
     assert all("port" in done.stderr for done in results if done.returncode)
 
 
-def test_start_stop_and_rm_of_one_container_never_meet(engine):
+def test_start_stop_and_rm_of_one_container_are_serialized(engine):
     """Each may be refused, none may break: in the end it is gone or whole."""
     for _ in range(3):
         engine.docker("create", "--name", "same", "busybox", "sleep", "100")
@@ -98,7 +98,7 @@ def test_pulls_of_images_that_share_a_layer_download_it_once(engine):
     engine.docker("rmi", *names)
 
 
-def test_a_pull_goes_on_when_one_of_two_clients_leaves(engine):
+def test_a_pull_continues_when_one_of_two_clients_disconnects(engine):
     leaving = threading.Event()
     left = threading.Event()
 
@@ -126,7 +126,7 @@ def test_a_pull_goes_on_when_one_of_two_clients_leaves(engine):
     engine.docker("rmi", name)
 
 
-def test_removal_and_use_of_an_image_do_not_tear_it(engine):
+def test_concurrent_removal_and_use_do_not_corrupt_an_image(engine):
     """`rmi` against `run`, `pull`-free: each wins or loses, what is left is whole."""
     engine.docker("tag", "busybox", "other")
     for _ in range(3):
@@ -140,7 +140,7 @@ def test_removal_and_use_of_an_image_do_not_tear_it(engine):
     engine.docker("rmi", "other")
 
 
-def test_a_prune_never_takes_the_image_of_a_container_that_is_being_made(engine):
+def test_prune_never_removes_the_image_of_a_container_being_created(engine):
     prune = '/images/prune?filters={"dangling":["false"],"label":["passing"]}'
     with ThreadPoolExecutor(1) as pool:
         for number in range(30):
@@ -156,7 +156,7 @@ def test_a_prune_never_takes_the_image_of_a_container_that_is_being_made(engine)
             engine.call("POST", prune)
 
 
-def test_builds_of_one_context_side_by_side_agree(engine, tmp_path):
+def test_concurrent_builds_of_one_context_give_the_same_result(engine, tmp_path):
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo one > /one\nCOPY . /two\n")
     names = [f"built:{number}" for number in range(4)]
     _at_once(engine, [f"build -t {name} {tmp_path}" for name in names])

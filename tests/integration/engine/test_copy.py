@@ -18,7 +18,7 @@ def running(engine, cleaned):
     return "cc"
 
 
-def test_a_directory_becomes_the_new_name(cli, running, tmp_path):
+def test_a_directory_is_copied_under_the_new_name(cli, running, tmp_path):
     for number, path in enumerate(("/srv/in", "/srv/in/", "/srv/in/.", "/srv/link/")):
         cli("cp", f"{running}:{path}", tmp_path / str(number))
         assert (tmp_path / f"{number}/file").read_text() == "one\n"
@@ -40,7 +40,7 @@ def test_a_running_container_is_copied_whole_without_the_kernels_files(cli, runn
         assert list((tmp_path / "all" / name).iterdir()) == []
 
 
-def test_files_of_the_kernel_are_not_there_and_those_in_shared_memory_are(cli, running, tmp_path):
+def test_kernel_files_cannot_be_copied_but_shared_memory_files_can(cli, running, tmp_path):
     refused = cli("cp", f"{running}:/proc/version", tmp_path / "version", check=False)
     assert "Could not find the file /proc/version in container" in refused.stderr
     cli("exec", running, "ln", "-s", "/proc/mounts", "/srv/mtab")
@@ -53,7 +53,7 @@ def test_files_of_the_kernel_are_not_there_and_those_in_shared_memory_are(cli, r
     assert [path.name for path in (tmp_path / "shm").iterdir()] == ["mine"]
 
 
-def test_a_read_only_container_takes_files_in_its_volumes_alone(cli, running, tmp_path):
+def test_a_read_only_container_accepts_files_only_in_its_volumes(cli, running, tmp_path):
     (tmp_path / "file").write_text("two")
     cli("cp", tmp_path / "file", f"{running}:/vol")
     assert cli("exec", running, "cat", "/vol/file").stdout == "two"
@@ -65,7 +65,7 @@ def test_a_read_only_container_takes_files_in_its_volumes_alone(cli, running, tm
         assert said in cli("cp", tmp_path / "file", f"{running}:{path}", check=False).stderr
 
 
-def test_a_file_asked_for_as_a_folder_is_none(cli, running, tmp_path):
+def test_a_file_requested_as_a_directory_is_refused(cli, running, tmp_path):
     refused = cli("cp", f"{running}:/etc/passwd/", tmp_path / "x", check=False)
     assert "lstat /etc/passwd/: not a directory" in refused.stderr
 
@@ -81,7 +81,7 @@ def test_the_network_files_of_a_run_can_be_read_after_it(cli, tmp_path):
     assert "other" in (tmp_path / "again").read_text()
 
 
-def test_etc_is_there_without_an_image_that_has_it(cli, engine, tmp_path):
+def test_etc_exists_even_if_the_image_does_not_have_it(cli, engine, tmp_path):
     (tmp_path / "file").write_text("two")
     engine.docker("import", "-", "bare", stdin=make_tar({"only": b"two"}))
     engine.docker("create", "--name", "cc", "bare", "true")
@@ -92,7 +92,7 @@ def test_etc_is_there_without_an_image_that_has_it(cli, engine, tmp_path):
     engine.docker("rmi", "bare")
 
 
-def test_the_working_directory_is_there_from_the_beginning(cli, engine, tmp_path):
+def test_the_working_directory_exists_before_the_first_start(cli, engine, tmp_path):
     (tmp_path / "file").write_text("two")
     engine.docker("create", "--name", "cc", "-w", "/new/dir", BUSYBOX)
     cli("cp", tmp_path / "file", "cc:/new/dir")

@@ -43,7 +43,7 @@ def engine(folder):
 
 
 @pytest.mark.parametrize("client", ["docker", "sampan"])
-def test_a_container_gets_the_nodes_mounts_variables_groups_and_hooks(engine, folder, client):
+def test_a_container_gets_the_device_nodes_mounts_env_groups_and_hooks(engine, folder, client):
     ask = getattr(engine, client)
     script = "echo /dev/gpu* $DRIVER $(id -G) $(cat /usr/lib/gpu.so) $(head -c3 /dev/gpu0 | wc -c)"
     done = ask("run", "--name", client, "--gpus", "all", "-u", "7", BUSYBOX, "sh", "-c", script)
@@ -78,7 +78,7 @@ def test_a_task_gets_the_device_that_it_reserved(engine):
         engine.docker("swarm", "leave", "--force")
 
 
-def test_the_umask_holds_for_execs_too_and_annotations_filter(engine):
+def test_the_umask_applies_to_execs_and_annotations_can_be_filtered_on(engine):
     flags = ("--name", "masked", "--umask", "027", "--annotation", "a=b")
     engine.sampan("run", "-d", *flags, BUSYBOX, "sleep", "600")
     for user in ((), ("-u", "7")):
@@ -90,7 +90,7 @@ def test_the_umask_holds_for_execs_too_and_annotations_filter(engine):
         assert listed.stdout == names
 
 
-def test_die_says_whether_a_restart_follows(engine):
+def test_the_die_event_reports_whether_a_restart_follows(engine):
     engine.sampan("run", "-d", "--name", "asked", BUSYBOX, "sleep", "600")
     engine.sampan("restart", "-t", "0", "asked")
     engine.sampan("kill", "asked")

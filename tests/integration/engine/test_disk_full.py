@@ -41,7 +41,7 @@ def _check_only_busybox_is_there(engine):
     check_whole(engine)
 
 
-def test_pull_says_so_leaves_nothing_and_works_later(engine, disk):
+def test_pull_reports_a_full_disk_leaves_nothing_and_works_later(engine, disk):
     with ScriptedRegistry() as registry:
         small = layer_tar({"small": os.urandom(MIB)})
         big = layer_tar({"big": os.urandom(12 * MIB)})
@@ -56,7 +56,7 @@ def test_pull_says_so_leaves_nothing_and_works_later(engine, disk):
     _check_only_busybox_is_there(engine)
 
 
-def test_load_says_so_leaves_nothing_and_works_later(engine, disk):
+def test_load_reports_a_full_disk_leaves_nothing_and_works_later(engine, disk):
     disk.make_room()
     engine.docker("import", "-", "big", stdin=layer_tar({"big": os.urandom(10 * MIB)}))
     saved = engine.home / "saved"
@@ -73,7 +73,7 @@ def test_load_says_so_leaves_nothing_and_works_later(engine, disk):
 @pytest.mark.parametrize(
     "step", ["COPY big /big", "RUN dd if=/dev/urandom of=/big bs=1M count=12", "ADD big.tar /"]
 )
-def test_build_says_so_leaves_nothing_and_works_later(engine, disk, tmp_path, step):
+def test_build_reports_a_full_disk_leaves_nothing_and_works_later(engine, disk, tmp_path, step):
     (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN echo one > /one\n{step}\n")
     data = os.urandom(3 * MIB)  # thrice: in the context, in the layer, as a blob
     for name, body in (("big", data), ("big.tar", layer_tar({"big": data}))):
@@ -89,7 +89,7 @@ def test_build_says_so_leaves_nothing_and_works_later(engine, disk, tmp_path, st
     engine.docker("builder", "prune", "-af")
 
 
-def test_import_cp_and_commit_say_so(engine, disk):
+def test_import_cp_and_commit_report_a_full_disk(engine, disk):
     archive = layer_tar({"big": os.urandom(12 * MIB)})
     assert FULL in refuse(engine.docker, "import", "-", "big", stdin=archive)
     _check_only_busybox_is_there(engine)
@@ -99,7 +99,7 @@ def test_import_cp_and_commit_say_so(engine, disk):
     _check_only_busybox_is_there(engine)
 
 
-def test_containers_go_on_and_can_be_ended_and_removed(engine, disk):
+def test_containers_keep_running_and_can_be_stopped_and_removed(engine, disk):
     script = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.01; done"
     start_script(engine.docker, "talks", script)
     engine.start_idle("idle")
@@ -175,7 +175,9 @@ LITTLE_ROOM = (0, MIB // 64, MIB // 16, MIB // 4, MIB)
 
 
 @pytest.mark.parametrize("options", [(), ("--rm",)], ids=" ".join)
-def test_a_run_at_one_request_says_so_and_leaves_nothing_half(engine, disk, options):
+def test_a_single_request_run_reports_a_full_disk_and_leaves_no_partial_state(
+    engine, disk, options
+):
     run = ("run", *options, "-v", "/v", BUSYBOX, "echo", "ok")
     for left in LITTLE_ROOM:
         disk.leave(left)
@@ -193,7 +195,7 @@ def test_a_run_at_one_request_says_so_and_leaves_nothing_half(engine, disk, opti
     _check_only_busybox_is_there(engine)
 
 
-def test_a_project_comes_up_once_there_is_room(engine, disk, tmp_path):
+def test_a_project_comes_up_once_there_is_free_space(engine, disk, tmp_path):
     compose = write_project(tmp_path, {f"s{number}": SLEEPER for number in range(6)})
     for left in LITTLE_ROOM:
         disk.leave(left)

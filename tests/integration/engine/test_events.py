@@ -120,7 +120,7 @@ def _others(engine):
     engine.reload()
 
 
-def test_every_kind_of_event_is_told_with_its_attributes(engine, registry):
+def test_every_event_type_is_emitted_with_its_attributes(engine, registry):
     since = time.time()
     _containers(engine)
     _images(engine, registry)

@@ -36,7 +36,7 @@ def is_default(fields):
     )
 
 
-def test_capabilities_and_seccomp_are_dockers_in_run_and_exec(engine):
+def test_capabilities_and_seccomp_match_docker_in_run_and_exec(engine):
     engine.start_idle("cc")
     inside = status(engine.docker("exec", "cc", "sh", "-c", STATUS).stdout)
     at_terminal = engine.docker("exec", "-t", "-u", "daemon", "cc", "sh", "-c", STATUS).stdout
@@ -57,13 +57,13 @@ def test_other_users_have_no_capabilities(engine):
         assert [sets[name] for name in ("CapPrm", "CapEff", "CapInh", "CapAmb")] == [0] * 4
 
 
-def test_the_machines_null_device_is_never_given_away(engine):
+def test_the_owner_of_the_host_null_device_is_never_changed(engine):
     engine.start_idle("cc", "-u", "33")
     engine.docker("exec", "-u", "33", "cc", "test", "-c", "/dev/stdin")
     assert Path("/dev/null").stat().st_uid == 0
 
 
-def test_privileges_are_given_and_taken_as_asked(engine):
+def test_privileges_are_added_and_dropped_as_requested(engine):
     def run(*flags):
         return status(engine.run_script(STATUS, *flags).stdout)
 
@@ -83,7 +83,7 @@ def test_a_privileged_exec_leaves_the_container_as_it_was(engine):
     assert is_default(status(engine.docker("exec", "cc", "sh", "-c", STATUS).stdout))
 
 
-def test_build_steps_have_no_more_than_containers(engine):
+def test_build_steps_have_no_more_privileges_than_containers(engine):
     engine.docker("build", "-q", "-t", "step", "-", stdin=f"FROM busybox\nRUN {STATUS} > /status\n")
     shown = engine.docker("run", "--rm", "step", "cat", "/status").stdout
     assert is_default(status(shown))
@@ -120,7 +120,7 @@ def test_what_is_locked_cannot_be_unlocked(engine):
         assert refusal in said
 
 
-def test_kernel_calls_that_docker_forbids_are_refused(engine):
+def test_syscalls_that_docker_forbids_are_refused(engine):
     script = (
         "unshare -U true; unshare -m true; mount -t tmpfs t /tmp; dmesg; mknod /x b 8 0 && cat /x"
     )
@@ -154,7 +154,7 @@ def test_only_the_three_standard_descriptors_reach_a_container(engine, option):
     assert set(descriptors(first)) == {"0", "1", "2"}, first
 
 
-def test_no_working_directory_leads_to_the_host(engine):
+def test_the_working_directory_cannot_escape_to_the_host(engine):
     script = "pwd -P; ls -d ../../../../../../../../bin/busybox ./ ; cat ../../../etc/hostname"
     here = Path("/etc/hostname").read_text().strip()
     engine.start_idle("cc")
@@ -180,7 +180,7 @@ def test_the_runtime_cannot_be_overwritten_from_inside(engine):
     assert Path("/usr/bin/crun").read_bytes() == before
 
 
-def test_a_container_that_asks_the_name_server_a_lot_starves_nobody(engine):
+def test_a_dns_flood_from_one_container_does_not_starve_others(engine):
     """Connections to the daemon's name server are counted: they are descriptors of the daemon."""
     engine.docker("network", "create", "n")
     connect_command = "(sleep 3 | nc 127.0.0.11 53 >/dev/null 2>&1) &"

@@ -27,14 +27,14 @@ def started(engine, cleaned):
     return run
 
 
-def test_none_only_tells(engine, started):
+def test_none_only_reports_the_unhealthy_state(engine, started):
     name = started("none")
     engine.wait_for(name, lambda state: state["Health"]["Status"] == "unhealthy")
     time.sleep(0.6)
     assert engine.read_state(name)["Running"]
 
 
-def test_kill_ends_it_and_leaves_the_rest_to_the_policy(engine, started):
+def test_kill_terminates_the_container_and_the_restart_policy_applies(engine, started):
     name = started("kill")
     state = engine.wait_for(name, lambda state: not state["Running"])
     assert state["ExitCode"] == 137
@@ -42,7 +42,7 @@ def test_kill_ends_it_and_leaves_the_rest_to_the_policy(engine, started):
     engine.wait_for(name, lambda state: state["RestartCount"] == 1)
 
 
-def test_stop_is_for_good_and_gives_it_time_to_end(engine, started):
+def test_stop_is_permanent_and_graceful(engine, started):
     name = started("stop", "--restart=always")
     state = engine.wait_for(name, lambda state: not state["Running"])
     assert (state["ExitCode"], state["RestartCount"]) == (5, 0)

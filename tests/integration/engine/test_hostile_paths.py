@@ -24,7 +24,7 @@ def start_swapping(engine, path, target, *flags, first="true"):
     start_script(engine.docker, "hostile", script, *flags)
 
 
-def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(engine, tmp_path):
+def test_cp_in_and_out_cannot_escape_a_tree_whose_symlinks_change(engine, tmp_path):
     """CVE-2018-15664."""
     outside = tmp_path / "outside"
     outside.mkdir()
@@ -40,7 +40,7 @@ def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(engine, tm
     assert [path.name for path in outside.iterdir()] == ["secret"]
 
 
-def test_cp_of_a_stopped_container_is_not_led_out_by_one_that_shares_its_volume(engine, tmp_path):
+def test_cp_of_a_stopped_container_cannot_be_redirected_through_a_shared_volume(engine, tmp_path):
     """The mount point of the second volume lies in the first, which a running container changes."""
     outside = tmp_path / "outside"
     (outside / "sub").mkdir(parents=True)
@@ -74,7 +74,7 @@ def test_nothing_of_a_container_is_loaded_by_the_daemon(engine, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["../x", "..", ".", "a/../b", "x\\y", "%2e%2e"])
-def test_volume_names_are_no_paths(engine, name):
+def test_volume_names_are_not_treated_as_paths(engine, name):
     done = engine.docker("volume", "create", name, check=False)
     assert done.returncode != 0
     assert "includes invalid characters" in done.stderr or "too short" in done.stderr
@@ -88,7 +88,7 @@ def test_volume_names_are_no_paths(engine, name):
     assert engine.docker("volume", "rm", name, check=False).returncode != 0
 
 
-def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine, tmp_path):
+def test_a_subpath_that_becomes_a_symlink_is_not_followed_to_the_host(engine, tmp_path):
     (tmp_path / "secret").touch()
     start_swapping(engine, "/v/sub", tmp_path, "-v", "shared:/v", first="touch /v/sub/own")
     mount = "type=volume,src=shared,dst=/data,volume-subpath=sub"
@@ -114,7 +114,7 @@ def test_filling_a_volume_in_use_writes_nothing_to_the_host(engine, tmp_path):
     engine.docker("rmi", "-f", "filler")
 
 
-def test_other_users_of_the_host_have_no_way_to_a_containers_files(engine):
+def test_other_host_users_cannot_access_container_files(engine):
     """CVE-2021-41091: setuid programs of images, within reach of everybody."""
     engine.start_idle("cc")
     engine.home.chmod(0o755)

@@ -40,7 +40,7 @@ def odd(engine):
 
 
 @pytest.mark.parametrize("target", ["/proc", "/proc/sys", "proc/self"])
-def test_no_link_leads_a_mount_over_proc(engine, odd, target):
+def test_a_symlink_cannot_redirect_a_mount_over_proc(engine, odd, target):
     image = odd({"Volumes": {"/x": {}}}, x=target)
     done = engine.docker("run", "--rm", image, "true", check=False)
     assert (done.returncode, "cannot be mounted because" in done.stderr) == (125, True)
@@ -56,7 +56,7 @@ def test_an_image_cannot_mount_over_proc(engine, odd, path):
     assert "/proc" in refuse(engine.docker, "run", odd({"Volumes": {path: {}}}), "true", status=125)
 
 
-def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine, odd, tmp_path):
+def test_an_image_working_directory_never_resolves_to_a_host_directory(engine, odd, tmp_path):
     """CVE-2024-21626: a directory of the host that the runtime has left open."""
     secret = tmp_path / "secret"
     secret.write_text("only on the host")
@@ -67,7 +67,7 @@ def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine, odd, tmp
         assert "only on the host" not in done.stdout
 
 
-def test_a_stop_signal_that_there_is_not_is_the_usual_one(engine, odd):
+def test_an_unknown_stop_signal_falls_back_to_the_default(engine, odd):
     image = odd({"StopSignal": "NOSUCH"})
     trap = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.05; done"
     engine.docker("run", "-d", "--name", "cc", image, "sh", "-c", trap)
@@ -76,12 +76,12 @@ def test_a_stop_signal_that_there_is_not_is_the_usual_one(engine, odd):
     assert engine.docker("inspect", "-f", "{{.State.ExitCode}}", "cc").stdout == "7\n"
 
 
-def test_a_health_check_of_no_known_kind_is_none(engine, odd):
+def test_a_health_check_of_an_unknown_type_is_ignored(engine, odd):
     engine.docker("run", "-d", "--name", "cc", odd({"Healthcheck": {"Test": ["WHAT"]}}))
     assert engine.docker("inspect", "-f", "{{.State.Health}}", "cc").stdout == "<nil>\n"
 
 
-def test_only_who_runs_it_says_what_follows_from_bad_health(engine, odd):
+def test_an_image_cannot_set_the_unhealthy_action(engine, odd):
     """The check fails at once: with the image's label the container would be gone by then."""
     check = {"Test": ["CMD", "false"], "Interval": 50_000_000, "Retries": 1}
     image = odd({"Healthcheck": check, "Labels": {"org.sampan.health-on-failure": "kill"}})

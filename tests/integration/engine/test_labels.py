@@ -31,7 +31,7 @@ def stranger(engine, cleaned, tmp_path):
     engine.docker("rmi", "stranger")
 
 
-def test_an_images_labels_steer_nothing_even_after_a_panels_recreate(engine, stranger):
+def test_image_labels_have_no_effect_even_after_a_recreate_by_a_management_ui(engine, stranger):
     said = engine.docker("create", "--name", "first", stranger).stderr
     assert "label org.sampan.trash of the image has no effect" in said
     container = engine.inspect("first")
@@ -46,7 +46,7 @@ def test_an_images_labels_steer_nothing_even_after_a_panels_recreate(engine, str
     assert [name in listed for name in ("first", "second", "third")] == [True, True, False]
 
 
-def test_mistakes_are_named_once_at_creation(engine, cleaned, tmp_path):
+def test_invalid_labels_are_reported_once_at_creation(engine, cleaned, tmp_path):
     said = engine.docker("create", "-l", "org.sampan.update=pach", BUSYBOX).stderr
     assert "WARNING: label org.sampan.update=pach is invalid: did you mean patch?" in said
     said = engine.sampan("volume", "create", "--label", "org.sampan.bakup=false", "slip").stderr

@@ -19,7 +19,7 @@ def _kinds(engine):
     return {row.partition(" ")[0] for row in engine.leftovers()}
 
 
-def test_stopped_without_containers_it_leaves_nothing(engine):
+def test_a_daemon_stopped_without_containers_leaves_nothing(engine):
     engine.docker("network", "create", "back")
     engine.docker("run", "--rm", "--network", "back", "-p", "0:80", "busybox", "true")
     engine.docker("create", "--name", "idle", "--network", "back", "busybox", "true")
@@ -31,7 +31,7 @@ def test_stopped_without_containers_it_leaves_nothing(engine):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_stopped_with_containers_it_leaves_all_of_it_working(engine, number):
+def test_a_daemon_stopped_with_containers_leaves_them_working(engine, number):
     engine.docker("network", "create", "back")
     address = start_page(engine.docker, "web", "--network", "back")
     pid = engine.read_state("web")["Pid"]

@@ -43,7 +43,7 @@ def test_rm_refuses_running_containers_unless_forced(cli):
 
 
 @pytest.mark.parametrize("options", [[], ["-t"]])
-def test_an_exec_that_cannot_run_says_why(cli, options):
+def test_an_exec_that_cannot_run_reports_the_reason(cli, options):
     cli("run", "-d", "--name", "c1", "busybox", "sleep", "60")
     for what, status, text in (
         (["c1", "bash"], 127, 'exec: "bash": executable file not found in $PATH'),
@@ -87,7 +87,7 @@ def test_two_attached_clients_see_the_same(cli, engine):
     assert [client.result().stdout for client in clients] == ["one\ntwo\n"] * 2
 
 
-def test_events_tell_the_story_in_order(cli):
+def test_lifecycle_events_are_emitted_in_order(cli):
     since = f"{time.time():.6f}"
     cli("run", "--name", "story", "busybox", "true")
     cli("rm", "story")

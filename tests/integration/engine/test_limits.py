@@ -12,7 +12,7 @@ pytestmark = pytest.mark.usefixtures("cleaned")
 OPEN_FILES = "ulimit -Sn"
 
 
-def test_open_files_are_dockers_whatever_the_daemon_has(engine, tmp_path):
+def test_the_open_files_limit_matches_docker_regardless_of_the_daemon_limit(engine, tmp_path):
     engine.start_idle("cc")
     inside = engine.docker("exec", "cc", "sh", "-c", OPEN_FILES).stdout
     own = engine.run_script(OPEN_FILES).stdout
@@ -22,7 +22,7 @@ def test_open_files_are_dockers_whatever_the_daemon_has(engine, tmp_path):
     assert "step: 1024\n" in built
 
 
-def test_a_cgroup_parent_leads_nowhere_outside(engine, tmp_path):
+def test_a_cgroup_parent_cannot_escape_the_hierarchy(engine, tmp_path):
     outside = tmp_path / "outside"
     parent = f"../../../../../../../..{outside}"
     show = "grep pids: /proc/self/cgroup || cat /proc/self/cgroup"
@@ -52,7 +52,7 @@ def test_security_options_have_their_effect(engine, tmp_path):
     engine.docker(*run, "writable-cgroups=true", *command)
 
 
-def test_options_that_a_machine_may_lack_or_word_differently_start(engine):
+def test_containers_start_with_options_whose_support_varies_by_host(engine):
     rules = ("--device-cgroup-rule", "c 189:* rmw", "--device-cgroup-rule", "b *:* r")
     weights = ("--blkio-weight", "500", "--cpu-quota", "-1", "--ipc", "host")
     show = "cat /sys/fs/cgroup/devices/devices.list; grep mqueue /proc/mounts"
@@ -60,7 +60,7 @@ def test_options_that_a_machine_may_lack_or_word_differently_start(engine):
     assert "/dev/mqueue mqueue" in result.stdout
 
 
-def test_a_running_container_gets_other_limits(engine):
+def test_the_limits_of_a_running_container_can_be_updated(engine):
     engine.start_idle("cc", "-m", "64m")
     engine.docker("update", "-m", "512m", "--memory-swap", "1g", "cc")  # above the old swap limit
     engine.docker("update", "-m", "32m", "--cpu-quota", "50000", "--pids-limit", "9", "cc")
@@ -95,7 +95,7 @@ def test_followers_of_stats_share_samples_and_each_gets_new_ones(engine):
     assert len({first for first, _ in times}) < len(times)
 
 
-def test_stats_leave_out_what_is_not_the_containers(engine):
+def test_stats_exclude_usage_that_does_not_belong_to_the_container(engine):
     host = ("--net", "host", "-m", "90000g")
     engine.start_idle("cc", *host)
     stats = engine.read_stats("cc")

@@ -37,7 +37,7 @@ def collect(receiver, count):
     return [receiver.recv(1 << 20) for _ in range(count)]
 
 
-def test_a_log_is_bounded_and_compressed_without_being_asked(engine, docker):
+def test_a_log_is_bounded_and_compressed_by_default(engine, docker):
     script = "yes 0123456789012345678901234567890123456789 | head -n 600000"
     # the container stays, since its end doesn't wait for a slow compression
     docker("run", "-d", "--name", "big", BUSYBOX, "sh", "-c", f"{script}; echo end; sleep 999")
@@ -57,9 +57,7 @@ def test_max_size_minus_one_means_no_limit(engine, docker):
 
 
 @pytest.mark.parametrize("files", ["1", "3"])
-def test_followers_miss_and_double_nothing_while_the_log_is_rotated_all_the_time(
-    engine, docker, files
-):
+def test_followers_miss_and_duplicate_nothing_during_constant_rotation(engine, docker, files):
     """About a thousand files of 10 kB, written as fast as the container can."""
     count = 100_000
     options = ["--log-opt", "max-size=10k", "--log-opt", f"max-file={files}"]
@@ -77,7 +75,7 @@ def test_followers_miss_and_double_nothing_while_the_log_is_rotated_all_the_time
     assert not list(folder.glob("*.follower-*"))
 
 
-def test_details_are_the_chosen_labels_variables_and_the_tag(docker):
+def test_details_are_the_selected_labels_env_vars_and_the_tag(docker):
     options = "labels=app env=STAGE tag={{.Name}}/{{.ImageName}}"
     run_logged(docker, "json-file", options, "echo hello", "-lapp=web", "-lx=y", "-eSTAGE=test")
     shown = docker("logs", "--details", "box").stdout
@@ -133,7 +131,7 @@ def test_lines_of_a_removed_container_outlast_refusals_and_a_killed_sender(engin
     assert b"hello" in receiver.requests[-1][2]
 
 
-def test_a_container_runs_and_ends_though_its_receiver_is_away(docker, tmp_path):
+def test_a_container_runs_and_exits_while_its_log_receiver_is_unreachable(docker, tmp_path):
     script = "yes | head -n 100000 | wc -l; exit 3"
     done = run_logged(docker, "syslog", f"syslog-address=unix://{tmp_path}/no", script, check=False)
     assert (done.returncode, done.stdout) == (3, "100000\n")

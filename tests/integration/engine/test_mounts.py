@@ -156,7 +156,7 @@ def nested(tmp_path):
 @pytest.mark.parametrize(
     ("option", "writable"), [("readonly", False), ("readonly,bind-recursive=writable", True)]
 )
-def test_read_only_binds_are_so_all_the_way_down(cli, nested, option, writable):
+def test_read_only_binds_are_recursively_read_only(cli, nested, option, writable):
     mount = f"type=bind,src={nested},dst=/m,{option}"
     words = ("run", "--rm", "--mount", mount, BUSYBOX, "sh", "-c")
     assert cli(*words, "touch /m/x", check=False).returncode != 0
@@ -171,7 +171,7 @@ def test_for_old_clients_a_read_only_bind_is_not_recursive(engine, nested, monke
     engine.docker(*words, "touch /m/sub/x")
 
 
-def test_non_recursive_binds_leave_mounts_below_out(cli, nested):
+def test_non_recursive_binds_exclude_submounts(cli, nested):
     mount = f"type=bind,src={nested},dst=/m,bind-recursive=disabled"
     assert cli("run", "--rm", "--mount", mount, BUSYBOX, "ls", "/m/sub").stdout == ""
     words = ("run", "--rm", "-v", f"{nested}:/m", BUSYBOX, "ls", "/m/sub")
@@ -192,12 +192,12 @@ def test_a_directory_behind_a_volume_is_filled_from_the_image(engine, volume, tm
     assert (tmp_path / "sh").exists()
 
 
-def test_a_volume_covers_no_file(engine, volume):
+def test_a_volume_cannot_be_mounted_over_a_file(engine, volume):
     done = engine.docker("create", "-v", f"{volume}:/etc/passwd", BUSYBOX, check=False)
     assert "cannot mount volume over existing file, file exists /etc/passwd" in done.stderr
 
 
-def test_a_device_that_is_missing_is_told_with_its_volume(engine, volume, tmp_path):
+def test_a_missing_device_is_reported_with_its_volume(engine, volume, tmp_path):
     device_volume(engine, volume, tmp_path / "missing")
     done = engine.docker("run", "--rm", "-v", f"{volume}:/m", BUSYBOX, "true", check=False)
     assert f"{volume}/_data': failed to mount local volume: mount {tmp_path}/missing" in done.stderr

@@ -30,7 +30,7 @@ def test_container_reaches_itself_and_others_through_a_published_port(cli, engin
     assert cli("run", "--rm", "busybox", *inside).stdout == "served\n"
 
 
-def test_ports_are_published_with_the_first_network_that_leads_outside(engine, cleaned):
+def test_ports_are_published_on_the_first_network_with_external_access(engine, cleaned):
     engine.docker("network", "create", "--internal", "inner")
     engine.docker("network", "create", "outer")
     engine.docker("run", "-d", "--name", "web", "--network", "inner", "-p", "0:80", *SERVE)
@@ -87,7 +87,7 @@ def _echo(client):
         return client.recv(100)
 
 
-def test_links_give_names_and_environment(cli):
+def test_links_provide_hostnames_and_environment_variables(cli):
     cli("run", "-d", "--name", "db", "-e", "TOKEN=t", "--expose", "80", *SERVE)
     script = "wget -qO- http://database/; cat /etc/hosts; env"
     out = cli("run", "--rm", "--link", "db:database", "busybox", "sh", "-c", script).stdout
@@ -97,7 +97,7 @@ def test_links_give_names_and_environment(cli):
     assert re.search(r"DATABASE_PORT_80_TCP_ADDR=\d+\.\d+\.\d+\.\d+\n", out)
 
 
-def test_a_linked_container_has_a_name_below_the_other_and_may_share_a_network(cli):
+def test_a_linked_container_gets_a_child_name_and_may_share_a_network(cli):
     cli("run", "-d", "--name", "first", *SERVE)
     cli("run", "-d", "--name", "second", "--network", "container:first", "busybox", "sleep", "60")
     words = ("--name", "app", "--link", "second:web", "busybox", "wget", "-qO-", "http://web/")
@@ -131,7 +131,7 @@ def test_containers_reach_no_loopback_service_of_the_host(cli):
         refuse(cli, "run", "--rm", "busybox", "nc", "-w", "1", gateway.stdout.strip(), str(port))
 
 
-def test_a_running_container_learns_its_names_and_servers_with_each_network(engine, cleaned):
+def test_connecting_a_running_container_updates_its_hosts_and_dns_servers(engine, cleaned):
     engine.docker("network", "create", "--subnet", "10.214.7.0/24", "later")
     engine.start_idle("cc", "--hostname", "hh")
 
@@ -150,7 +150,7 @@ def test_a_running_container_learns_its_names_and_servers_with_each_network(engi
     assert inside("ls -i /etc/hosts") == inode
 
 
-def test_a_container_that_has_left_none_may_join_others(engine, cleaned):
+def test_a_container_disconnected_from_the_none_network_can_join_others(engine, cleaned):
     engine.docker("network", "create", "--subnet", "10.214.8.0/24", "later")
     engine.start_idle("cc", "--network", "none")
     refused = engine.docker("network", "connect", "later", "cc", check=False)
@@ -169,7 +169,7 @@ def test_a_container_that_has_left_none_may_join_others(engine, cleaned):
     assert "169.254.8.9" in engine.docker("inspect", "cc").stdout
 
 
-def test_a_container_at_rest_may_wait_for_a_network_that_is_still_to_come(engine, cleaned):
+def test_a_stopped_container_can_reference_a_network_that_does_not_exist_yet(engine, cleaned):
     engine.docker("create", "--name", "cc", "busybox", "true")
     engine.docker("network", "connect", "later", "cc")
     refused = engine.docker("start", "cc", check=False)

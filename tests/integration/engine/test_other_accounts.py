@@ -53,7 +53,7 @@ def fill(engine):
 
 
 @pytest.mark.parametrize("foreign", [set(), {"www/index.html", "backup/site.tar"}])
-def test_roots_that_were_there_before_are_closed_at_each_start(foreign):
+def test_permissions_of_existing_root_directories_are_restricted_at_each_start(foreign):
     engine = Engine()
     engine.home.chmod(0o755)
     roots = [engine.home / "data", engine.home / "exec"]
@@ -92,7 +92,7 @@ def test_roots_that_were_there_before_are_closed_at_each_start(foreign):
         assert f"no search permission on {engine.home}" in late.stderr
 
 
-def test_a_first_start_leaves_somebody_elses_folder_of_the_same_name_alone(tmp_path):
+def test_a_first_start_leaves_somebody_elses_directory_of_the_same_name_alone(tmp_path):
     (tmp_path / "containers/shop").mkdir(parents=True)
     places = ("--exec-root", tmp_path / "exec", "--pidfile", tmp_path / "pid")
     words = [SAMPAN, "daemon", "--data-root", tmp_path, *places, "-H", f"unix://{tmp_path}/sock"]
@@ -103,7 +103,7 @@ def test_a_first_start_leaves_somebody_elses_folder_of_the_same_name_alone(tmp_p
 
 
 @pytest.mark.parametrize("foreign", [set(), {"mirror/debian.iso"}])
-def test_the_root_of_a_hub_is_closed_at_each_start(foreign):
+def test_permissions_of_the_hub_root_are_restricted_at_each_start(foreign):
     home = Path(tempfile.mkdtemp(prefix="sampan-test-"))
     home.chmod(0o755)
     for name in foreign:

@@ -18,7 +18,7 @@ def read_endpoint(engine, name):
 
 
 @pytest.mark.parametrize("way", ["create", "connect"])
-def test_a_reported_mac_address_is_no_wish(engine, network, way):
+def test_a_reported_mac_address_is_not_treated_as_requested(engine, network, way):
     engine.start_idle("old", "--network", network)
     seen = read_endpoint(engine, "old")
     body = {"Image": BUSYBOX, "Cmd": ["sleep", "600"]}
@@ -46,7 +46,7 @@ def test_a_copied_mac_address_is_never_shared(engine, network, first):
     engine.docker("exec", "other", "ping", "-c1", "copy")
 
 
-def test_a_chosen_mac_address_is_given_once(engine, network):
+def test_an_explicit_mac_address_is_assigned_only_once(engine, network):
     flags = ("--network", network, "--mac-address", "92:d0:c6:0a:29:33")
     engine.start_idle("holder", *flags)
     assert "holder has the MAC address" in engine.run_script("true", *flags, check=False).stderr

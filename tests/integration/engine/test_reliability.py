@@ -21,7 +21,7 @@ def test_a_disk_that_fills_up_at_any_write_needs_no_repair():
 
 
 @pytest.mark.skipif(not IS_POSSIBLE, reason="no loop devices here")
-def test_what_was_promised_outlives_a_power_cut():
+def test_acknowledged_changes_survive_a_power_cut():
     assert cuts(2).faults == []
 
 
@@ -34,5 +34,5 @@ def test_many_containers_and_execs_leave_nothing_behind():
     assert masses(containers=20, execs=200).faults == []
 
 
-def test_a_hub_under_load_with_collections_loses_nothing():
+def test_a_hub_under_load_with_garbage_collection_loses_nothing():
     assert hub_load(clients=8, seconds=5, seed=1).faults == []

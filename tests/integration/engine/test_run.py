@@ -103,7 +103,7 @@ def test_memory_hog_is_reported_as_oom_killed(cli):
         (["--cap-add", "SYS_ADMIN"], "00000000a82425fb"),
     ],
 )
-def test_capabilities_are_dockers(cli, flags, capabilities):
+def test_capabilities_match_docker(cli, flags, capabilities):
     out = cli("run", "--rm", *flags, "busybox", "grep", "CapEff", "/proc/1/status").stdout
     assert capabilities in out
 

@@ -45,7 +45,7 @@ def test_containers_run_with_their_input_and_status(there, client):
     assert (done.returncode, done.stdout) == (3, "by ssh"), done.stderr
 
 
-def test_the_socket_may_be_named_and_a_wrong_key_is_told(engine, there, tmp_path):
+def test_the_socket_path_can_be_set_and_a_wrong_key_is_reported(engine, there, tmp_path):
     path = engine.host.removeprefix("unix://")
     named = there("sampan", "version", "-f", "{{.Server.Version}}", host=there.host + path)
     assert (named.returncode, named.stderr) == (0, "")

@@ -9,10 +9,10 @@ from sampan.lib.concurrency.workers import MAX_WORKERS
 pytestmark = pytest.mark.timeout(300)
 
 
-def test_stalled_clients_and_servers_hold_up_nobody_else_at_an_engine():
+def test_stalled_clients_and_servers_do_not_block_the_engine():
     kinds = ("unread save", "unread cp", "logs -f", "half-sent", "half a blob", "git server")
     assert stall_engine(MAX_WORKERS + 4, judges=False, kinds=kinds).faults == []
 
 
-def test_stalled_clients_and_servers_hold_up_nobody_else_at_a_hub():
+def test_stalled_clients_and_servers_do_not_block_the_hub():
     assert stall_hub(MAX_WORKERS + 4, judges=False).faults == []

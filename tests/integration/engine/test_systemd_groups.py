@@ -87,7 +87,7 @@ def test_a_container_is_a_scope_with_its_limits(scoped):
     wait_until_gone(unit)
 
 
-def test_slices_and_paths_are_parents(scoped, tmp_path):
+def test_slices_and_paths_work_as_cgroup_parents(scoped, tmp_path):
     for parent, folder in (("web-1.slice", "web.slice/web-1.slice"), ("/web", "web")):
         scoped.docker("run", "-d", "--name", "cc", "--cgroup-parent", parent, BUSYBOX, "sleep", "9")
         assert group_of(scoped, "cc").parent == UNIFIED / folder
@@ -101,7 +101,7 @@ def test_slices_and_paths_are_parents(scoped, tmp_path):
     wait_until_gone(groups[0].name)
 
 
-def test_memory_that_runs_out_is_told(scoped):
+def test_out_of_memory_is_reported(scoped):
     eat = ("dd", "if=/dev/zero", "of=/dev/null", "bs=100M", "count=1")
     for _ in range(5):  # systemd takes the group away as soon as its last process has ended
         limits = ("-m", "16m", "--memory-swap", "16m")
@@ -112,7 +112,7 @@ def test_memory_that_runs_out_is_told(scoped):
     assert "docker-" not in systemctl("list-units", "--failed", "--plain", "docker-*.scope")
 
 
-def test_containers_of_another_driver_go_on(scoped):
+def test_containers_of_another_cgroup_driver_keep_running(scoped):
     scoped.start_idle("cc")
     group = group_of(scoped, "cc")
     scoped.options = ("--exec-opt", "native.cgroupdriver=cgroupfs")

@@ -26,7 +26,7 @@ def box(engine, cleaned):
         ("POST /volumes/create", {"Name": "v1", "ClusterVolumeSpec": {}}, "cluster volumes"),
     ],
 )
-def test_an_endpoint_that_is_not_built(engine, box, line, body, message):
+def test_an_unimplemented_endpoint(engine, box, line, body, message):
     method, path = line.split()
     status, content = engine.request(method, f"/v1.51{path}", body)
     text = json.loads(content)["message"]

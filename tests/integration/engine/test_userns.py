@@ -77,7 +77,7 @@ def test_root_is_an_ordinary_user_outside(mapped, tmp_path):
     assert "name=userns" in mapped.docker("info", "-f", "{{.SecurityOptions}}").stdout
 
 
-def test_files_have_their_owners_from_both_sides(mapped, tmp_path):
+def test_file_owners_are_correct_inside_and_outside_the_container(mapped, tmp_path):
     mapped.docker("create", "--name", "cc", "-v", "vol:/vol", "busybox", "sleep", "60")
     (tmp_path / "file").write_text("x")
     mapped.docker("cp", tmp_path / "file", "cc:/vol/stopped")
@@ -97,7 +97,7 @@ def test_files_have_their_owners_from_both_sides(mapped, tmp_path):
     assert run(mapped, "committed", "stat", "-c", "%u:%g", "/running") == "33:34\n"
 
 
-def test_builds_are_remapped_and_their_images_serve_without(mapped, tmp_path):
+def test_builds_are_remapped_and_their_images_work_without_remapping(mapped, tmp_path):
     lines = [
         "FROM busybox AS one",
         "RUN cat /proc/self/uid_map; touch /one; chown 33:34 /one",
@@ -127,7 +127,7 @@ def test_containers_share_namespaces(mapped):
     assert "different user namespace" in mapped.docker(*words, check=False).stderr
 
 
-def test_the_host_is_for_those_who_say_so(mapped):
+def test_privileged_mode_and_host_namespaces_require_userns_host(mapped):
     words = ("--privileged", "--network", "host", "--pid", "host", "busybox", "id", "-u")
     refused = mapped.docker("run", "--rm", *words, check=False).stderr
     assert "privileged mode is incompatible with user namespaces" in refused

@@ -58,8 +58,8 @@ def test_an_older_hub_gets_the_tables_of_log_ins(database):
     assert database.read_now(describe) == declared
 
 
-def test_links_with_the_company_are_kept(database):
-    migrations.test_links_from_before_they_knew_their_issuer_are_kept(migrations.Store(database))
+def test_sso_account_links_survive_the_migration(database):
+    migrations.test_sso_links_stored_without_an_issuer_are_kept(migrations.Store(database))
 
 
 def test_administration(harbour):
@@ -81,26 +81,27 @@ def test_text_that_can_not_be_stored_is_refused(harbour):
 
 
 CHECKS = [
-    api.test_a_repository_s_life,
+    api.test_repository_lifecycle,
     api.test_tags,
     api.test_lists_and_search_hide_what_is_private,
     api.test_access_tokens,
     api.test_organisations,
     pages.test_a_repository_s_pages,
-    pages.test_tags_are_shown_and_removed_after_a_question,
+    pages.test_tags_are_shown_and_removed_after_confirmation,
     pages.test_organisation_pages,
-    size.test_search_puts_the_exact_name_first_then_beginnings_then_the_last_push,
+    size.test_search_ranks_by_exact_name_then_prefix_then_last_push,
     size.test_the_table_of_tags_sorts_and_names_tags_of_the_same_image,
     size.test_pulls_are_counted_by_day,
-    size.test_the_administration_begins_with_what_fails,
-    artifacts.test_what_belongs_to_an_image_stands_below_it,
-    invitations.test_an_organisation_can_need_codes,  # alice needs codes from here on
-    invitations.test_an_administrator_helps_who_can_t_sign_in,
+    size.test_the_admin_page_shows_failures_first,
+    artifacts.test_referrers_are_listed_below_their_image,
+    # From here on, alice needs two-factor authentication.
+    invitations.test_an_organisation_can_require_two_factor_authentication,
+    invitations.test_an_administrator_can_recover_a_locked_out_account,
 ]
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
-def test_as_on_sqlite(harbour, check):
+def test_behavior_matches_sqlite(harbour, check):
     _, *people = signature(check).parameters
     client = Tool if check.__module__ == api.__name__ else Visitor
     check(harbour, *(client(harbour, name) for name in people))

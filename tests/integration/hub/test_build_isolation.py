@@ -78,7 +78,7 @@ def test_private_images_of_others_are_out_of_reach_by_any_name(alice, bob, base,
     assert state == "success", log
 
 
-def test_steps_and_cache_directories_are_each_account_s_own(alice, bob, base, engine):
+def test_cached_steps_and_cache_mounts_are_isolated_per_account(alice, bob, base, engine):
     text = (
         f"FROM {base}\nRUN {CHANCE} > /chance\n"
         "RUN --mount=type=cache,id=npm,target=/c "

@@ -43,7 +43,7 @@ def find_manifest(hub, name):
     return answer.headers.get("Docker-Content-Digest")
 
 
-def test_a_killed_renaming_is_done_or_not(hub):
+def test_a_killed_rename_is_atomic(hub):
     (digest, _) = hub.push("bob/n0", "1", who="bob")
     bob = Tool(hub, "bob")
 

@@ -44,7 +44,7 @@ def test_push_and_pull(hub):
     assert hub.delete(f"/v2/team/app/manifests/{digest}").status == 202
 
 
-def test_lists_are_sorted_by_bytes_here_too(hub):
+def test_lists_are_sorted_bytewise_on_postgresql(hub):
     for name in ("a-b/x", "a/x", "a/X".lower() + "y", "b/x"):
         for tag in ("b", "B", "a", "a-1"):
             hub.push_image(tag, name=name)
@@ -53,7 +53,7 @@ def test_lists_are_sorted_by_bytes_here_too(hub):
     assert hub.get("/v2/_catalog").json["repositories"] == ["a-b/x", "a/x", "a/xy", "b/x"]
 
 
-def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, command, monkeypatch):
+def test_a_tag_pushed_while_its_retention_rule_runs_is_retained(hub, command, monkeypatch):
     """The rule is run by `sampan hub rules apply`, beside the hub."""
     hub.push_image("new", b"1")
     hub.push_image("old", b"2")
@@ -75,7 +75,7 @@ def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, command, monkeypatc
     assert hub.get("/v2/team/app/manifests/old").status == 200
 
 
-def test_pushes_beside_collections_lose_nothing(hub):
+def test_pushes_during_garbage_collection_lose_nothing(hub):
     """Every blob counts as garbage at once, but for what a push relies on at that moment."""
     begun_ns = [time.time_ns()] * 6  # each pusher's present push; all earlier leases are over
     collector = hub.collector(lambda: min(begun_ns) + (LEASE_S - 1) * 10**9)
@@ -96,7 +96,7 @@ def test_pushes_beside_collections_lose_nothing(hub):
     assert [push.exception() for push in pushes] == [None] * 6
 
 
-def test_what_is_written_later_is_seen_later(hub, command):
+def test_writes_become_visible_in_order(hub, command):
     """Two processes write, and a reader who follows the audit log by its numbers misses nothing."""
 
     def write_later() -> None:

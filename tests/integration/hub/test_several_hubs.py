@@ -45,7 +45,7 @@ def wait_for_jobs(hub):
     wait_until(lambda: "this hub does the jobs" in hub.log.read_text(), hub.log.read_text)
 
 
-def test_an_upload_goes_from_hub_to_hub(hubs, bucket):
+def test_an_upload_continues_on_another_hub(hubs, bucket):
     """Each request meets the other one, and one of them is killed and has lost its disk."""
     first, two = hubs
     parts = [b"a" * 70_000, b"b" * 5, b"c" * 9]
@@ -64,7 +64,7 @@ def test_an_upload_goes_from_hub_to_hub(hubs, bucket):
     assert left["KeyCount"] == 0
 
 
-def test_images_go_between_them(hubs, tmp_path):
+def test_images_are_shared_between_hubs(hubs, tmp_path):
     first, two = hubs
     manifest = two.image()
     first.push_blob(b"one's")
@@ -74,7 +74,7 @@ def test_images_go_between_them(hubs, tmp_path):
     assert (tmp_path / "out" / "manifest.json").read_text() == json.dumps(manifest)
 
 
-def test_the_other_takes_over_the_jobs(hubs):  # the last of these two hubs
+def test_another_hub_takes_over_the_jobs(hubs):  # the last of these two hubs
     first, two = hubs
     assert "this hub does the jobs" not in two.log.read_text()
     first.stop(signal.SIGKILL)

@@ -11,7 +11,7 @@ import trustme
 from integration.harness import BUSYBOX, ROOT, eventually
 from integration.internet.authority import PEBBLE
 from integration.internet.counted import deploy, describe_service, write_project
-from integration.internet.test_domain_guards import either  # noqa: F401
+from integration.internet.test_domain_access_control import either  # noqa: F401
 from integration.internet.test_domains import machine, run_site, server  # noqa: F401
 from support.programs import program
 
@@ -62,7 +62,7 @@ def test_an_update_whose_domain_leads_to_a_wrong_port_is_undone(server):
     server.await_page(NAME, "1")
 
 
-def test_a_sharer_must_go_on_serving_the_domain_of_its_owner(server):
+def test_a_sidecar_must_keep_serving_the_domain_of_its_namespace_owner(server):
     def describe_listener(port, **more):
         command = ["sh", "-c", f"echo up >/index.html; exec httpd -f -p {port}"]
         return {"image": BUSYBOX, "command": command, "stop_signal": "KILL", **more}
@@ -111,7 +111,7 @@ def check_closed(server):
     assert find_service(server, "/administrator") == "web"
 
 
-def test_a_guarded_path_asks_for_the_password_however_it_is_spelt(either, login):
+def test_a_protected_path_requires_the_password_in_any_spelling(either, login):
     admin = describe(either, "admin", f"{NAME}/admin", login=login)
     deploy(either, web=describe(either, "web", NAME), admin=admin)
     either.await_page(NAME, "web")
@@ -120,7 +120,7 @@ def test_a_guarded_path_asks_for_the_password_however_it_is_spelt(either, login)
     assert find_service(either, "/admin/x", headers=sign_in("other")) == 401
 
 
-def test_the_manuals_maintenance_page_leaves_the_question_for_a_password(either, login):
+def test_the_documented_maintenance_page_keeps_the_password_prompt(either, login):
     manual = (ROOT / "docs/guides/domains.md").read_text()
     snippet = re.search(r"(?ms)^handle_errors .*?^}", manual)[0]
     (either.folder / f"{NAME}.caddy").write_text(snippet)
@@ -131,7 +131,7 @@ def test_the_manuals_maintenance_page_leaves_the_question_for_a_password(either,
     assert either.fetch(NAME, "/", headers=sign_in()) == (503, "Back at noon")
 
 
-def test_a_guarded_path_is_never_served_by_a_shorter_match(server, login):
+def test_a_protected_path_is_never_served_by_a_shorter_match(server, login):
     web = describe(server, "web", NAME)
     services = {"web": web, "admin": describe(server, "admin", f"{NAME}/admin", login=login)}
     compose = write_project(server, services)
@@ -163,7 +163,7 @@ def test_a_guarded_path_is_never_served_by_a_shorter_match(server, login):
     assert find_service(server, "/admin") == "web"
 
 
-def test_one_replicas_login_guards_the_site_and_restricted_sockets_hide_it(server, login):
+def test_basic_auth_of_one_replica_protects_the_site_and_restricted_sockets_hide_it(server, login):
     run_site(server, "open", NAME)
     server.await_page(NAME, "open")
     run_site(server, "guarded", NAME, "-l", f"{LOGIN}={login}")
@@ -179,7 +179,7 @@ def test_one_replicas_login_guards_the_site_and_restricted_sockets_hide_it(serve
     server.sampan("socket", "rm", "proxy")
 
 
-def test_an_update_that_adds_a_login_has_it_in_force_before_the_new_version_runs(server, login):
+def test_basic_auth_added_by_an_update_is_enforced_before_the_new_version_runs(server, login):
     deploy(server, web=describe(server, "open", NAME))
     server.await_page(NAME, "open")
     guarded = describe(server, "guarded", NAME, login=login)
@@ -200,7 +200,7 @@ def test_an_update_that_adds_a_login_has_it_in_force_before_the_new_version_runs
     assert find_service(server, "/") == 401
 
 
-def test_any_mistake_in_a_login_refuses_the_container(server, login):
+def test_a_container_with_an_invalid_basic_auth_label_is_refused(server, login):
     for domain, label in (
         (NAME, f"{LOGIN}=ann:secret"),
         (NAME, f"{LOGIN}="),
@@ -221,7 +221,7 @@ def test_any_mistake_in_a_login_refuses_the_container(server, login):
     assert server.docker("ps", "-aq", "-f", "label=org.sampan.domain").stdout == ""
 
 
-def test_a_login_under_deploy_refuses_the_container_of_dockers_compose(server, login):
+def test_a_docker_compose_container_with_basic_auth_under_deploy_is_refused(server, login):
     web = describe_service(server, NAME, deploy={"labels": {LOGIN: login}})
     file = write_project(server, {"web": web})[-1]
     compose = "com.docker.compose"
@@ -264,7 +264,7 @@ def test_https_and_grpc_back_ends(either):
     assert either.shell(f"{client} get harbour --print-value-only") == "open\n"
 
 
-def test_only_a_trusted_proxy_names_the_client(either):
+def test_only_a_trusted_proxy_can_set_the_client_address(either):
     def find_client():
         claim = {"X-Forwarded-For": "192.0.2.66, 203.0.113.7"}
         return either.fetch(NAME, headers=claim)[1].split(maxsplit=4)[4]
@@ -291,7 +291,7 @@ def test_a_file_can_add_an_access_log(either):
     eventually(lambda: "/cart" in log.read_text())
 
 
-def test_an_old_caddy_and_a_missing_restart_policy_are_named(server):
+def test_an_old_caddy_and_a_missing_restart_policy_are_reported(server):
     assert "has no restart policy" in run_site(server, "lone", NAME).stderr
     assert "restart policy" not in run_site(server, "kept", NAME, "--restart=always").stderr
     version = subprocess.run(

@@ -9,7 +9,7 @@ import pytest
 
 from integration.harness import eventually
 from integration.internet.counted import deploy, describe_service
-from integration.internet.test_domain_guards import either  # noqa: F401
+from integration.internet.test_domain_access_control import either  # noqa: F401
 from integration.internet.test_domains import machine, server  # noqa: F401
 
 # Fixtures are imported by name (F401), and the tests' parameters repeat them (F811).

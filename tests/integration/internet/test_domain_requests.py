@@ -14,7 +14,7 @@ from integration.internet.counted import (
     describe_service,
     visiting_exactly_once,
 )
-from integration.internet.test_domain_guards import either, list_problems  # noqa: F401
+from integration.internet.test_domain_access_control import either, list_problems  # noqa: F401
 from integration.internet.test_domains import forget_sites, machine, run_site, server  # noqa: F401
 from sampan.engine.domains.targets import derive_first_slot
 
@@ -106,7 +106,7 @@ def test_a_request_waits_no_longer_than_the_timeout_of_updates(server):
     assert "Traceback" not in server.log.read_text()
 
 
-def test_unhealthy_and_paused_replicas_get_nothing_while_another_is_well(either):
+def test_unhealthy_and_paused_replicas_get_no_requests_while_another_is_healthy(either):
     check = {"test": "test ! -e /tmp/ill", "interval": "200ms", "retries": 1}
     release(either, "one", scale=3, healthcheck=check)
     either.await_page(NAME, "one")
@@ -123,7 +123,7 @@ def test_unhealthy_and_paused_replicas_get_nothing_while_another_is_well(either)
     eventually(lambda: list_answering(either) == {ids[1]})
 
 
-def test_names_that_come_seconds_apart_raise_no_alarm_and_are_ordered_once(machine):
+def test_domains_added_seconds_apart_raise_no_alert_and_get_one_certificate_order(machine):
     names = [f"site{number}.test" for number in range(3)]
     with machine.running_authority(is_slow=True):
         before = machine.count_orders()
@@ -140,7 +140,7 @@ def test_names_that_come_seconds_apart_raise_no_alarm_and_are_ordered_once(machi
     forget_sites(machine)
 
 
-def test_a_projects_names_come_together_and_a_wrong_name_is_not_tried_at_each_reload(either):
+def test_project_domains_are_added_together_and_a_bad_one_is_not_retried_per_reload(either):
     def count_failures():
         log = either.home / "data/domains/caddy/run/certificates.log"
         return log.read_text().count("could not get certificate from issuer")

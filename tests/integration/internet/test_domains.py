@@ -142,7 +142,7 @@ def test_one_label_gives_https_and_the_clients_address(server):
     assert {server.fetch("shop.test")[1].split()[0] for _ in range(6)} == {"one"}
 
 
-def test_names_come_and_go_without_a_lost_request(server):
+def test_domains_are_added_and_removed_without_a_lost_request(server):
     compose(server, "up", "-d")
     server.await_page("shop.test", "one")
     reloads = server.count_reloads()
@@ -178,7 +178,7 @@ def test_replicas_share_the_load_and_updates_and_restarts_lose_nothing(server):
     server.await_page("shop.test", "two")
 
 
-def test_sites_come_back_after_a_crash_of_caddy_and_after_a_reboot(server):
+def test_sites_recover_after_a_caddy_crash_and_after_a_reboot(server):
     compose(server, "up", "-d")
     server.await_page("shop.test", "one")
     issued = server.describe("shop.test")
@@ -194,7 +194,7 @@ def test_sites_come_back_after_a_crash_of_caddy_and_after_a_reboot(server):
     assert server.describe("shop.test") == issued
 
 
-def test_errors_are_told_in_plain_words(server):
+def test_errors_have_readable_messages(server):
     server.start_idle("squatter", "-p", "443:80")
     server.lead("lost.test", PEBBLE)
     run_site(server, "lost", "lost.test, deaf.internal:82")
@@ -238,7 +238,7 @@ def test_a_renewal_that_fails_is_a_problem(machine):
     forget_sites(machine)
 
 
-def test_a_restore_brings_back_certificates_and_sockets_without_the_authority(tmp_path):
+def test_a_restore_recovers_certificates_and_sockets_without_the_ca(tmp_path):
     mount = ("-v", "/var/run/docker.sock:/var/run/docker.sock", "-l", "org.sampan.socket=watch")
     key = ("--key-file", tmp_path / "key")
     key[1].write_text("harbour")
@@ -258,7 +258,7 @@ def test_a_restore_brings_back_certificates_and_sockets_without_the_authority(tm
         eventually(lambda: read_level(path) == "discover")
 
 
-def test_private_names_own_certificates_and_snippets(server):
+def test_private_domains_custom_certificates_and_snippets(server):
     authority = trustme.CA(organization_name="Harbour")
     authority.configure_trust(server.trust)
     issued = authority.issue_cert("*.own.test")

@@ -37,7 +37,7 @@ def await_open(target, client, address, port):
     eventually(lambda: target.hears(client, address, port, limit_s=2) == PROTOCOLS)
 
 
-def test_a_port_on_loopback_answers_this_machine_alone(server, target):
+def test_a_loopback_port_is_reachable_only_from_the_host(server, target):
     for address, port in (("127.0.0.1", 8001), ("127.9.8.7", 8002)):
         await_open(target, server.place, address, port)
         assert target.hears(server.visitor, address, port) == ()
@@ -45,7 +45,7 @@ def test_a_port_on_loopback_answers_this_machine_alone(server, target):
     assert target.hears(server.visitor, server.visitor.router6, 8003) == ()
 
 
-def test_the_hidden_port_of_a_domain_answers_this_machine_alone(server):
+def test_the_hidden_port_of_a_domain_is_reachable_only_from_the_host(server):
     site = Target(server, "site", "-l", "org.sampan.domain=shop.localhost:80")
     address = derive_address("shop.localhost")
     eventually(lambda: site.hears(server.place, address, SLOTS[0]))

@@ -80,7 +80,7 @@ def routes(server):
     return (server.home / "routes").read_text().splitlines()
 
 
-def test_every_route_answers_only_from_its_level_on(sockets, routes):
+def test_every_route_requires_its_minimum_access_level(sockets, routes):
     assert len(routes) > 140
     assert set(MIN_LEVEL_BY_ROUTE) <= set(routes)
     for route in routes:
@@ -101,7 +101,7 @@ def test_only_three_routes_change_anything():
     assert changing == {f"POST /containers/{{id}}/{verb}" for verb in ("start", "stop", "restart")}
 
 
-def test_the_spelling_of_a_path_opens_nothing(server, sockets):
+def test_path_spelling_cannot_bypass_the_restriction(server, sockets):
     server.start_idle("box")
     targets = ["/v1.24/containers/box/archive?path=/json", "/containers/box%2Fexport"]
     targets += [
@@ -244,7 +244,7 @@ def test_a_container_that_the_label_cannot_restrict_is_refused(server, flags, re
     assert done.returncode
 
 
-def test_a_way_that_opens_later_keeps_the_container_from_starting(server):
+def test_a_bypass_that_appears_later_keeps_the_container_from_starting(server):
     folder = server.home / "changes/later"
     words = ("-l", "org.sampan.socket=watch", "-v", f"{folder}:/data", BUSYBOX)
     server.docker("create", "--name", "later", *MOUNT, *words)
@@ -254,7 +254,7 @@ def test_a_way_that_opens_later_keeps_the_container_from_starting(server):
     server.remove_containers()
 
 
-def test_a_socket_of_the_host_is_listed_and_its_removal_ends_its_streams(server):
+def test_a_host_socket_is_listed_and_its_removal_closes_its_streams(server):
     def create(*words):
         return server.sampan("socket", "create", *words, check=False)
 

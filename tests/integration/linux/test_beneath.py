@@ -23,7 +23,7 @@ def root(tmp_path):
 
 
 @pytest.mark.parametrize("path", ["absolute", "/climbing", "/../../etc/passwd", "etc/../absolute"])
-def test_links_never_leave_the_root(root, path):
+def test_symlinks_never_escape_the_root(root, path):
     with os.fdopen(beneath.open_beneath(root, path, os.O_RDONLY)) as file:
         assert file.read() == "inside"
     assert beneath.resolve_beneath(root, path) == root / "etc/passwd"
@@ -33,14 +33,14 @@ def test_links_never_leave_the_root(root, path):
     ("path", "number"),
     [("loop", errno.ELOOP), ("etc/passwd\0/x", errno.ENOENT), ("etc\0x", errno.ENOENT)],
 )
-def test_link_loops_end_and_names_end_at_no_nul(root, path, number):
+def test_symlink_loops_terminate_and_names_are_not_truncated_at_nul(root, path, number):
     with pytest.raises(OSError, match=f"Errno {number}]"):
         beneath.open_beneath(root, path, os.O_RDONLY)
     with pytest.raises(OSError, match=f"Errno {number}]"):
         beneath.resolve_beneath(root, path)
 
 
-def test_directories_are_made_where_links_point(root):
+def test_directories_are_created_at_symlink_targets(root):
     assert beneath.make_dirs_beneath(root, "folder/deeper", mode=0o711) == root / "etc/new/deeper"
     assert (root / "etc/new").stat().st_mode & 0o777 == 0o711
     assert beneath.make_parents_beneath(root, "/a/b/c") == root / "a/b"
@@ -63,7 +63,7 @@ def test_mount_targets_are_made(root):
         beneath.open_target_beneath(root, "etc", directory=False)
 
 
-def test_a_mount_point_that_becomes_a_link_leads_nowhere(arena, monkeypatch):
+def test_a_mount_point_that_becomes_a_symlink_is_not_followed(arena, monkeypatch):
     """CVE-2018-15664 and its kin: the target is swapped between its check and the mount."""
     source = arena / "source"
     root = arena / "root"

@@ -48,7 +48,7 @@ def without_filters(monkeypatch):
 
 
 @pytest.mark.parametrize("filters", [True, False])
-def test_flows_of_some_ports_or_to_an_address_are_forgotten(monkeypatch, filters):
+def test_flows_are_deleted_by_port_or_destination_address(monkeypatch, filters):
     if not filters:
         without_filters(monkeypatch)
     make_flows([53], "127.0.0.2")

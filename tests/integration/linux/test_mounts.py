@@ -53,7 +53,7 @@ def test_overlay_by_relative_names_keeps_the_callers_working_directory(arena):
     assert Path.cwd() == before
 
 
-def test_a_failed_mount_leaves_none_of_its_predecessors(arena):
+def test_a_failed_mount_unmounts_the_earlier_mounts(arena):
     with pytest.raises(FileNotFoundError):
         mounts.mount_all([TMPFS, KernelMount("bind", str(arena / "missing"))], arena)
     assert mounts.list_mounts_below(arena) == []
@@ -87,7 +87,7 @@ def test_tmpfs_options_are_split_into_flags_and_data(arena):
     assert os.statvfs(target).f_flag & os.ST_NOSUID
 
 
-def test_mount_points_are_found_with_blanks_and_through_links_but_not_from_neighbours(arena):
+def test_mount_points_are_found_with_spaces_and_via_symlinks_but_not_in_siblings(arena):
     target = mount_tmpfs(arena / "with blank")
     assert mounts.list_mounts_below(arena) == [str(target)]
     (arena / "link").symlink_to(target)

@@ -22,7 +22,7 @@ def surroundings():
     }
 
 
-def test_who_enters_a_network_keeps_mounts_and_cgroups(tmp_path):
+def test_entering_a_network_namespace_keeps_mounts_and_cgroups(tmp_path):
     """`ip netns exec` mounts another /sys, in which there are no cgroups."""
     path = tmp_path / "net"
     before = surroundings()

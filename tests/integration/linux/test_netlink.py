@@ -39,7 +39,7 @@ def test_bridge_with_address_and_route(inside):
         assert netlink.find_link("b0") is None
 
 
-def test_only_what_is_asked_for_is_told(inside, monkeypatch):
+def test_only_the_requested_objects_are_returned(inside, monkeypatch):
     """However many other bridges there are: each has an address and a port."""
     with Netlink() as netlink:
         for number in range(20):
@@ -74,7 +74,7 @@ def test_refusals_carry_errno_and_later_requests_still_work(inside):
             netlink.get_link("nosuch")
 
 
-def test_more_requests_than_the_socket_has_room_for_answers(inside):
+def test_a_batch_whose_replies_exceed_the_socket_buffer(inside):
     with Netlink() as netlink:
         netlink.execute(*[rtmessages.set_up(1)] * 1000)
 
@@ -87,7 +87,7 @@ def test_namespace_is_left_even_after_a_failure(inside):
     assert inside.samefile("/proc/thread-self/ns/net")
 
 
-def test_is_netns_tells_mounts_from_files(inside, tmp_path):
+def test_is_netns_distinguishes_mounts_from_files(inside, tmp_path):
     (tmp_path / "file").touch()
     assert namespaces.is_netns(inside)
     assert not namespaces.is_netns(tmp_path / "file")

@@ -17,7 +17,7 @@ def client(inside):
         yield made
 
 
-def test_a_connection_is_found_from_both_sides_and_ended(client):
+def test_a_connection_is_found_from_both_sides_and_closed(client):
     (near,) = tcpdiag.list_established(remote_port=80)
     (far,) = tcpdiag.list_established(local_port=80)
     assert near.local_port == far.remote_port == client.getsockname()[1]

@@ -28,13 +28,13 @@ def makers():
     return [int(pid) for pid in children if idmap.read(int(pid))]
 
 
-def test_its_path_is_not_taken_for_the_namespace_of_our_own_process(userns):
+def test_the_userns_path_is_not_mistaken_for_the_namespace_of_this_process(userns):
     """Newer versions of runc read /proc/PID/uid_map for any path that begins with /proc/PID."""
     assert not re.match(r"/proc/\d", userns.path)
     assert Path(userns.path).samefile(f"/proc/{makers()[0]}/ns/user")
 
 
-def test_network_namespaces_go_on_when_their_maker_was_killed(userns):
+def test_network_namespaces_still_work_after_the_helper_process_is_killed(userns):
     first = userns.create_netns()
     os.kill(makers()[0], signal.SIGKILL)
     second = userns.create_netns()
@@ -43,7 +43,7 @@ def test_network_namespaces_go_on_when_their_maker_was_killed(userns):
         os.close(netns)
 
 
-def test_files_are_shown_with_other_owners_and_stay_as_they_are(userns, tmp_path):
+def test_an_idmapped_mount_shows_other_owners_without_changing_the_files(userns, tmp_path):
     source = tmp_path / "source"
     target = tmp_path / "target"
     source.mkdir()
@@ -57,6 +57,6 @@ def test_files_are_shown_with_other_owners_and_stay_as_they_are(userns, tmp_path
     assert (source / "file").stat().st_uid == 0
 
 
-def test_a_file_system_that_cannot_do_it_is_named(userns, tmp_path):
+def test_a_file_system_without_idmapped_mounts_is_reported(userns, tmp_path):
     with pytest.raises(IdmapUnsupported, match=r"its file system \(proc\) or the kernel"):
         userns.mount_idmapped(Path("/proc"), tmp_path)

@@ -122,7 +122,7 @@ def test_settings_and_link_local_addresses_of_an_interface(engine):
         assert said in refused.stderr
 
 
-def test_a_link_of_two_containers_needs_no_address_of_the_host(engine):
+def test_a_point_to_point_network_needs_no_host_address(engine):
     option = f"{PREFIX}.bridge.inhibit_ipv4=true"
     create(engine, "pair", "--internal", "--subnet", "10.217.3.0/31", "-o", option)
     engine.start_idle("one", "--network", "pair")
@@ -144,7 +144,7 @@ def test_ipv6_switched_off_in_the_container(engine):
     assert ":" not in run(engine, "six", "cat /etc/hosts", "--sysctl", off)
 
 
-def test_neighbours_are_told_of_an_address_unless_that_is_switched_off(engine):
+def test_an_address_is_advertised_to_neighbours_unless_disabled(engine):
     create(engine, "told")
     create(engine, "untold", "-o", f"{PREFIX}.advertise_addr_nmsgs=0")
     chosen = f"name=told,driver-opt={PREFIX}.endpoint.sysctls=net.ipv4.conf.IFNAME.arp_notify=0"

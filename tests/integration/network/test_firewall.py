@@ -54,7 +54,7 @@ def record_runs(nft, monkeypatch):
 @pytest.mark.parametrize(
     "others", ["flush ruleset", f"delete element ip {TABLE} ports {{ tcp . 1 }}"]
 )
-def test_a_change_after_others_changed_them(nft, others):
+def test_a_change_applies_after_the_rules_were_modified_externally(nft, others):
     firewall = make(nft)
     firewall.add_ports([port(1), port(2)])
     change_rules(others)
@@ -63,7 +63,9 @@ def test_a_change_after_others_changed_them(nft, others):
 
 
 @pytest.mark.parametrize("more", [[3], []])
-def test_what_the_kernel_refused_is_done_by_the_next_change_or_look(nft, monkeypatch, more):
+def test_rules_that_the_kernel_refused_are_retried_by_the_next_change_or_check(
+    nft, monkeypatch, more
+):
     firewall = make(nft)
     firewall.add_ports([port(1), port(2)])
 
@@ -78,7 +80,7 @@ def test_what_the_kernel_refused_is_done_by_the_next_change_or_look(nft, monkeyp
     assert set(published()) == {2, *more}
 
 
-def test_a_later_daemon_keeps_what_is_there_until_it_knows_all(nft):
+def test_a_restarted_daemon_keeps_existing_rules_until_its_state_is_restored(nft):
     make(nft).add_ports([port(1), port(2)])
     with NftTwin() as fresh:
         later = make(fresh)
@@ -88,7 +90,7 @@ def test_a_later_daemon_keeps_what_is_there_until_it_knows_all(nft):
         assert published() == {2: "172.30.0.9", 3: "172.30.0.2"}
 
 
-def test_a_table_of_another_version_works_on_until_then(nft):
+def test_a_table_of_another_version_keeps_working_until_the_state_is_restored(nft):
     change_rules(
         f"add table ip {TABLE}\n"
         f"add map ip {TABLE} ports {{ type inet_proto . inet_service : ipv4_addr . inet_service; }}"
@@ -112,7 +114,7 @@ def test_many_bridges_are_one_transaction(nft, monkeypatch):
     assert set(own_bridges()) == {"br", *(bridge.name for bridge in bridges)}
 
 
-def test_a_bridge_that_is_refused_does_not_take_the_others_with_it(nft):
+def test_a_refused_bridge_does_not_affect_the_others(nft):
     firewall = make(nft)
     # The second subnet overlaps that of an existing bridge.
     good = BridgeRules("br1", "172.31.0.0/16")
@@ -143,7 +145,7 @@ def test_restored_ports_are_published_if_the_rules_were_gone(nft):
 
 
 @pytest.mark.parametrize("is_flushed", [False, True])
-def test_the_table_of_ipv6_comes_and_goes_with_its_bridges(nft, is_flushed):
+def test_the_ipv6_table_is_created_and_removed_with_its_bridges(nft, is_flushed):
     firewall = make(nft)
     six = BridgeRules("six", "172.31.0.0/16", "fd00:31::/64")
     firewall.add_bridges([BridgeRules("four", "172.29.0.0/16"), six])

@@ -27,7 +27,7 @@ def list_verdicts(chain):
 # --- iptables' chains ------------------------------------------------------------------------
 
 
-def test_the_administrators_chain_is_there_and_decides_first():
+def test_the_docker_user_chain_exists_and_is_evaluated_first():
     chains = ForeignChains("sampan_t")
     chains.allow_bridges([], with_ipv6=False)
     assert run_tool("-S", "FORWARD") == ["-P FORWARD ACCEPT", JUMPS[0]]
@@ -51,13 +51,13 @@ def test_the_administrators_chain_is_there_and_decides_first():
     ]
 
 
-def test_a_chain_that_ends_with_reject_is_closed_too():
+def test_a_chain_that_ends_with_reject_also_counts_as_default_deny():
     run_tool("-A", "FORWARD", "-j", "REJECT")
     ForeignChains("sampan_t").allow_bridges(["br0"], with_ipv6=False)
     assert run_tool("-S", "FORWARD")[1:3] == JUMPS
 
 
-def test_nothing_is_taken_away_while_more_is_to_come():
+def test_no_rules_are_removed_while_more_are_pending():
     run_tool("-P", "FORWARD", "DROP")
     ForeignChains("sampan_t").allow_bridges(["br0", "br1"], with_ipv6=False)
     restarted = ForeignChains("sampan_t")
@@ -67,7 +67,7 @@ def test_nothing_is_taken_away_while_more_is_to_come():
     assert len(run_tool("-S", "sampan_t")) == 3
 
 
-def test_what_an_earlier_version_left_in_the_administrators_chain_goes():
+def test_rules_of_an_earlier_version_are_removed_from_the_docker_user_chain():
     run_tool("-P", "FORWARD", "DROP")
     run_tool("-N", "DOCKER-USER")
     for owner in ("sampan_t", "other"):
@@ -78,7 +78,7 @@ def test_what_an_earlier_version_left_in_the_administrators_chain_goes():
     assert left["comment"] == "sampan:other"
 
 
-def test_what_was_closed_comes_back_closed_unless_the_administrator_opened_it():
+def test_a_drop_policy_is_restored_unless_the_administrator_lifted_it():
     chains = ForeignChains("sampan_t")
     chains.set_policy_drop("ip")
     neighbour = ForeignChains("sampan_u")
@@ -98,7 +98,7 @@ def test_what_was_closed_comes_back_closed_unless_the_administrator_opened_it():
 # --- chains of nftables alone ----------------------------------------------------------------
 
 
-def test_in_a_routers_own_chain_every_rule_but_the_last_word_holds():
+def test_in_a_router_chain_every_rule_but_the_final_catch_all_applies():
     change_rules(
         "table inet router {\n chain forward {\n"
         "  type filter hook forward priority 0; policy drop;\n"
@@ -119,7 +119,7 @@ def test_in_a_routers_own_chain_every_rule_but_the_last_word_holds():
     assert list_verdicts("inet router forward") == ["drop", "drop", "drop"]
 
 
-def test_a_table_that_refuses_changes_keeps_no_other_from_ours():
+def test_a_table_that_refuses_changes_does_not_block_rules_in_other_tables():
     """Its owner alone may change it, until the owner is gone."""
     with Nft() as owner:
         owner.run(
@@ -134,7 +134,7 @@ def test_a_table_that_refuses_changes_keeps_no_other_from_ours():
 # --- traffic ---------------------------------------------------------------------------------
 
 
-async def test_a_client_that_the_administrator_shut_out_stays_out(arena, outside, lan):
+async def test_a_client_blocked_by_the_administrator_remains_blocked(arena, outside, lan):
     """FORWARD drops, as ufw leaves it; then a network is made, then the daemon starts anew."""
     await arena.service.close(remove=True)
     run_tool("-P", "FORWARD", "DROP")
@@ -149,13 +149,13 @@ async def test_a_client_that_the_administrator_shut_out_stays_out(arena, outside
     lan.reaches(box, lan.router, box.port)
 
 
-async def test_containers_go_on_when_a_foreign_chain_begins_to_drop(arena, outside):
+async def test_containers_keep_connectivity_when_a_foreign_chain_begins_to_drop(arena, outside):
     box = await arena.run()
     run_tool("-P", "FORWARD", "DROP")
     await wait_until(lambda: box.knock(outside) == "open")
 
 
-async def test_whoever_switches_forwarding_on_closes_it_for_others(arena, outside, lan):
+async def test_enabling_ip_forwarding_sets_a_drop_policy_for_other_traffic(arena, outside, lan):
     await arena.service.close(remove=True)
     for path in (FORWARDING, FORWARDING6):
         write_sysctl(path, "0")
@@ -177,7 +177,9 @@ async def test_whoever_switches_forwarding_on_closes_it_for_others(arena, outsid
 
 
 @pytest.mark.parametrize("is_router", [True, False])
-async def test_a_router_stays_one_and_a_host_becomes_one_if_asked(arena, outside, lan, is_router):
+async def test_a_router_keeps_forwarding_and_a_host_forwards_on_request(
+    arena, outside, lan, is_router
+):
     await arena.service.close(remove=True)
     write_sysctl(FORWARDING, str(int(is_router)))
     if is_router:

@@ -25,7 +25,7 @@ async def web(arena, network):
     return await arena.run_published(network=network)
 
 
-async def test_addresses_of_both_versions_are_given(arena, network):
+async def test_ipv4_and_ipv6_addresses_are_assigned(arena, network):
     box = await arena.run(network)
     other = await arena.run(network)
     assert (box.ipv6, box.prefix6, box.gateway6) == ("fd00:214::2", 64, GATEWAY)
@@ -35,14 +35,14 @@ async def test_addresses_of_both_versions_are_given(arena, network):
     assert box.list_gateways() == [box.gateway, GATEWAY]
 
 
-async def test_twin_of_all_addresses_has_the_same_port(arena, web, outside):
+async def test_the_ipv6_wildcard_binding_has_the_same_port_as_ipv4(arena, web, outside):
     ports = [(port.host_ip, port.host_port) for port in web.ports]
     assert ports == [("0.0.0.0", web.port), ("::", web.port)]
     assert outside.reaches(web, outside.router6, web.port) == outside.ipv6  # the real client
     assert arena.reaches(web, GATEWAY, web.port) == web.reaches(web, GATEWAY, web.port) == GATEWAY
 
 
-async def test_only_ipv4_where_the_request_or_the_network_says_so(arena, web):
+async def test_only_ipv4_is_published_if_the_request_or_the_network_requires_it(arena, web):
     assert len(await web.publish(PortRequest("tcp", 80, "0.0.0.0"))) == 1
     local = await arena.create("l", OTHER, options={OPTION_HOST_IP: "127.0.0.1"})
     (port,) = (await arena.run_published(network=local)).ports
@@ -88,7 +88,7 @@ async def test_a_host_without_ipv6_publishes_on_ipv4_alone(arena):
     assert len((await arena.run_published()).ports) == 1
 
 
-async def test_relay_comes_back_with_the_next_daemon(arena, web):
+async def test_the_userland_proxy_is_restored_after_a_daemon_restart(arena, web):
     await arena.service.close()
     arena.reaches(web, GATEWAY, web.port)  # rules need no daemon
     await arena.start()
@@ -96,7 +96,7 @@ async def test_relay_comes_back_with_the_next_daemon(arena, web):
     await arena.is_relayed(web, "::1", web.port)
 
 
-async def test_udp_flows_go_to_the_present_container(arena, network):
+async def test_udp_flows_go_to_the_current_container(arena, network):
     client = arena.connect(GATEWAY, 5353, UDP)
     for _ in range(2):
         box = await arena.run_published(PortRequest("udp", 53, GATEWAY, 5353), network=network)
@@ -106,13 +106,13 @@ async def test_udp_flows_go_to_the_present_container(arena, network):
         await box.destroy()
 
 
-async def test_the_way_out_is_masqueraded_unless_switched_off(arena, web, outside):
+async def test_egress_is_masqueraded_unless_disabled(arena, web, outside):
     assert web.reaches(outside, outside.ipv6) == outside.router6
     routed = await arena.run(await arena.create("n", OTHER, options={OPTION_MASQUERADE: "false"}))
     assert routed.reaches(outside, outside.ipv6) == routed.ipv6
 
 
-async def test_the_world_is_reached_from_the_first_start_after_a_boot(arena, network, outside):
+async def test_egress_works_from_the_first_start_after_a_boot(arena, network, outside):
     await arena.service.close(remove=True)
     write_sysctl("net/ipv6/conf/all/forwarding", "0")
     change_rules("delete table ip6 filter")
@@ -130,7 +130,7 @@ async def test_networks_and_unpublished_ports_are_closed(arena, network, outside
         assert client.knock(there, there.ipv6) == "dropped"
 
 
-async def test_table_is_there_while_a_network_needs_it_and_comes_back_after_a_flush(arena):
+async def test_the_table_exists_while_a_network_needs_it_and_is_restored_after_a_flush(arena):
     assert arena.list_families() == ["ip"]
     box = await arena.run_published(network=await arena.create("six", SUBNET))
     change_rules(f"delete table ip6 {arena.settings.table_name}")
@@ -167,7 +167,7 @@ async def test_default_bridge_keeps_its_chosen_subnet(arena):
     assert (await arena.run()).ipv6 == "fd00:214::2"
 
 
-async def test_each_ip_version_goes_its_own_way_out(arena):
+async def test_each_ip_version_has_its_own_default_route(arena):
     box = await arena.run(await arena.create("a", "10.214.8.0/24"))
     await box.join(await arena.create("b", SUBNET, enable_ipv4=False))
     assert box.list_gateways() == ["10.214.8.1", GATEWAY]

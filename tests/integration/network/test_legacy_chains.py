@@ -30,12 +30,12 @@ def accepted(*bridges):
     return [f"-A sampan_t {way} {name} -j ACCEPT" for name in bridges for way in ("-i", "-o")]
 
 
-def test_a_filter_that_nobody_loaded_is_not_touched():
+def test_an_unloaded_filter_table_is_not_touched():
     chains().allow_bridges(["br0"], with_ipv6=True)
     assert not loaded()
 
 
-def test_rules_stand_while_the_policy_is_drop():
+def test_rules_are_installed_while_the_policy_is_drop():
     ours = chains()
     tool("-S")
     ours.allow_bridges(["br0"], with_ipv6=False)
@@ -52,13 +52,13 @@ def test_rules_stand_while_the_policy_is_drop():
     assert tool("-S") == []
 
 
-def test_a_name_that_means_many_interfaces_opens_none():
+def test_a_wildcard_interface_name_opens_no_interface():
     tool("-P", "FORWARD", "DROP")
     chains().allow_bridges(["e+", "br0"], with_ipv6=False)
     assert tool("-S", "sampan_t") == accepted("br0")
 
 
-def test_the_administrators_chain_decides_first():
+def test_the_docker_user_chain_is_evaluated_first():
     tool("-P", "FORWARD", "DROP")
     chains(leads=True).allow_bridges(["br0"], with_ipv6=False)
     assert tool("-S", "FORWARD") == ["-A FORWARD -j DOCKER-USER", "-A FORWARD -j sampan_t"]
@@ -75,7 +75,7 @@ def test_the_administrators_chain_decides_first():
     ]
 
 
-def test_what_an_earlier_version_left_in_the_administrators_chain_goes():
+def test_rules_of_an_earlier_version_are_removed_from_the_docker_user_chain():
     tool("-P", "FORWARD", "DROP")
     tool("-N", "DOCKER-USER")
     for owner in ("sampan_t", "other"):
@@ -86,7 +86,7 @@ def test_what_an_earlier_version_left_in_the_administrators_chain_goes():
     assert "sampan:other" in left
 
 
-def test_forwarding_is_closed_in_the_filter_that_leads():
+def test_the_forward_policy_is_set_to_drop_in_the_primary_iptables_backend():
     tool("-S")
     chains(leads=True).set_policy_drop("ip")
     policies = subprocess.run(

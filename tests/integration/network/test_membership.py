@@ -11,7 +11,7 @@ def networks_of(engine, name):
     return engine.inspect(name)["NetworkSettings"]["Networks"]
 
 
-def test_networks_that_are_given_are_all_there_is(engine):
+def test_a_container_joins_only_the_specified_networks(engine):
     """Some programs say no more than the networks."""
     engine.docker("network", "create", "net")
     for mode in ("", "default", "bridge"):
@@ -42,7 +42,7 @@ def test_a_container_cannot_share_its_own_network(engine):
     assert "cannot join own network namespace" in engine.docker(*arguments, check=False).stderr
 
 
-def test_the_words_that_tools_look_for(engine):
+def test_errors_contain_the_text_that_tools_match_on(engine):
     engine.docker("network", "create", "net")
     engine.docker("create", "--name", "box", BUSYBOX, "sleep", "60")
 
@@ -55,7 +55,7 @@ def test_the_words_that_tools_look_for(engine):
     assert "cannot connect container to host network" in refused("connect", "host", "box")
 
 
-def test_leaving_goes_on_when_no_other_network_can_take_over(engine):
+def test_disconnect_succeeds_when_no_other_network_can_take_over(engine):
     for name in ("out", "dead"):
         engine.docker("network", "create", name)
     networks = ("--network", "name=out,gw-priority=1", "--network", "dead")

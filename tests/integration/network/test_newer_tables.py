@@ -26,7 +26,7 @@ def add_unreadable_set():
     nf.commit([nfchains.add_table("ip", "foreign"), made])
 
 
-async def test_networks_and_ports_work_beside_them(arena, outside):
+async def test_networks_and_ports_work_alongside_unreadable_tables(arena, outside):
     add_unreadable_set()
     run_tool("-P", "FORWARD", "DROP")
     await arena.create()
@@ -38,7 +38,7 @@ async def test_networks_and_ports_work_beside_them(arena, outside):
     nf.commit([nfchains.delete_table("ip", "foreign")])  # the arena looks round with libnftables
 
 
-async def test_names_resolve_in_a_container_that_has_them(arena):
+async def test_names_resolve_in_a_container_with_unreadable_tables(arena):
     web = await arena.run(await arena.create(), "web")
     box = await arena.make_box(sees_rules=True)
     with box.enter():

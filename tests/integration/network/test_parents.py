@@ -36,9 +36,7 @@ async def test_macvlan_containers_on_one_parent_reach_each_other(arena, parent):
     assert arena.find_link(parent)
 
 
-async def test_without_a_gateway_every_address_is_the_containers_also_after_a_restart(
-    arena, parent
-):
+async def test_without_a_gateway_every_address_is_allocatable_also_after_a_restart(arena, parent):
     first = await arena.run(await create(arena, "macvlan", parent=parent))
     assert (first.ipv4, first.gateway) == ("10.215.0.1", "")
     assert arena.service._parts.controller.get_dns_view(first.id).forwards  # names outside resolve
@@ -55,7 +53,7 @@ async def test_static_address_serves_the_next_container_at_once(arena, parent):
 
 
 @pytest.mark.parametrize(("driver", "prefix"), [("macvlan", "dm"), ("ipvlan", "di")])
-async def test_without_a_parent_the_network_is_alone(arena, driver, prefix):
+async def test_a_network_without_a_parent_is_isolated(arena, driver, prefix):
     network = await create(arena, driver)
     assert network.bridge_name == f"{prefix}-{network.id[:12]}"
     assert arena.find_link(network.bridge_name)
@@ -99,7 +97,7 @@ async def test_wrong_options_are_refused(arena):
     assert all(network.predefined for network in await arena.service.list())
 
 
-async def test_passthru_has_its_parent_alone(arena, parent):
+async def test_passthru_uses_its_parent_exclusively(arena, parent):
     first = await create(arena, "macvlan", parent=parent, macvlan_mode="passthru")
     with pytest.raises(Internal, match=f"network dm-{first.id[:12]} is already using parent"):
         await create(arena, "macvlan", OTHER, name="m", parent=parent)
@@ -136,7 +134,7 @@ def has_ipvlan(arena, parent):
     ("mode", "gateways"),
     [("l2", ["10.215.0.1", "fd00:215::1"]), ("l3", ["None", "None"]), ("l3s", ["None", "None"])],
 )
-async def test_ipvlan_containers_reach_each_other_or_the_kernel_is_named(
+async def test_ipvlan_containers_reach_each_other_or_missing_kernel_support_is_reported(
     arena, parent, mode, gateways
 ):
     network = await create(arena, "ipvlan", SUBNET, SUBNET6, parent=parent, ipvlan_mode=mode)
@@ -166,14 +164,14 @@ async def test_an_ipvlan_parent_has_one_driver_one_mode_and_one_mac(arena, paren
         await arena.run(first, mac="02:00:00:00:00:01")
 
 
-async def test_a_way_out_needs_no_gateway(arena):
+async def test_a_default_route_needs_no_gateway(arena):
     """The default route of mode l3, on an interface that every kernel has."""
     box = await arena.run()
     sandbox.set_default_routes(box.path, [("eth0", "0.0.0.0")])
     assert box.list_gateways() == ["None"]
 
 
-def test_the_request_for_ipvlan_is_what_the_kernel_reads():
+def test_the_ipvlan_netlink_request_has_the_kernel_format():
     """IFLA_IPVLAN_MODE and IFLA_IPVLAN_FLAGS are 16 bit wide (<linux/if_link.h>)."""
     request = rtmessages.create_ipvlan(rtmessages.ChildLink("eth0", 7, 9, 1400), "l3s", "private")
     values = dict(rtmessages.attributes(request.body, 16))

@@ -61,7 +61,7 @@ async def test_names_aliases_and_short_ids_resolve(arena, web):
     assert b"\3web\3net\0" in await web.ask(reverse, dns.PTR)
 
 
-async def test_names_go_when_containers_leave_or_are_renamed(arena, web):
+async def test_names_are_removed_when_containers_disconnect_or_are_renamed(arena, web):
     db = await arena.run("net", "db")
     await arena.service.rename(db.id, "store")
     assert (await web.resolve("store"), await web.resolve("db")) == ({db.ipv4}, dns.SERVFAIL)
@@ -83,7 +83,7 @@ async def test_container_may_bind_port_53_itself(web):
     assert await web.resolve("web") == {web.ipv4}
 
 
-async def test_unknown_names_are_asked_of_one_outside_server_after_the_other(arena, monkeypatch):
+async def test_unknown_names_are_forwarded_to_upstream_servers_in_order(arena, monkeypatch):
     addresses = UPSTREAM, "127.0.53.54"
     use_upstream(arena, *addresses)
     web = await arena.run(await arena.create())
@@ -97,7 +97,7 @@ async def test_unknown_names_are_asked_of_one_outside_server_after_the_other(are
     assert await resolve_through(web, (arena.listen(53, addresses[1], UDP), 0)) == {"9.9.9.9"}
 
 
-async def test_a_container_whose_questions_pile_up_leaves_sockets_for_others(arena):
+async def test_a_container_with_many_pending_queries_leaves_sockets_for_others(arena):
     arena.service._resolvers._slots = SocketSlots(8)
     use_upstream(arena, UPSTREAM)
     silent = arena.listen(53, UPSTREAM, UDP)
@@ -119,7 +119,7 @@ async def test_host_is_found_at_the_address_that_it_has_in_the_network(arena):
 
 
 @pytest.mark.parametrize("internal", [False, True])
-async def test_explicit_servers_are_asked_from_the_sandbox(arena, internal):
+async def test_explicit_servers_are_queried_from_the_sandbox(arena, internal):
     server = await arena.run(await arena.create(internal=internal))
     box = await arena.make_box(dns=[server.ipv4])
     await box.join("n")
@@ -131,7 +131,7 @@ async def test_resolution_is_back_after_a_restart_of_the_daemon(arena, web):
     assert await web.resolve("web") == {web.ipv4}
 
 
-async def test_big_answers_come_by_tcp(arena, web):
+async def test_large_responses_use_tcp(arena, web):
     for number in range(2, 60):
         arena.service._names.add(replace(web.endpoint, id=str(number), ipv4=f"10.9.0.{number}"))
     answer = await web.ask("www")

@@ -30,7 +30,7 @@ async def web(arena):
     return await arena.run_published()
 
 
-async def test_predefined_networks_exist_and_stay(arena):
+async def test_predefined_networks_exist_and_cannot_be_removed(arena):
     assert {network.name for network in await arena.service.list()} == {"bridge", "host", "none"}
     with pytest.raises(Denied, match="bridge is a pre-defined network and cannot be removed"):
         await arena.service.remove("bridge")
@@ -64,7 +64,7 @@ async def test_outside_sees_published_ports_only_and_keeps_its_address(web, outs
     assert outside.knock(web, port=81) != "open"  # by a route through the host
 
 
-async def test_port_published_on_loopback_is_not_outside(arena, outside):
+async def test_a_port_published_on_loopback_is_not_reachable_externally(arena, outside):
     web = await arena.run_published(PortRequest("tcp", 80, LOOPBACK))
     arena.reaches(web, LOOPBACK, web.port)
     assert outside.knock(web, outside.router, web.port) != "open"
@@ -92,7 +92,7 @@ async def test_udp_is_published_and_old_flows_are_forgotten(arena):
     assert client.recvfrom(10) == (b"answer", target)
 
 
-async def test_a_port_is_held_against_containers_and_other_programs(arena, web):
+async def test_a_published_port_is_reserved_against_containers_and_host_processes(arena, web):
     with pytest.raises(OSError, match="in use"):
         arena.listen(web.port)
     other = await arena.run()
@@ -105,7 +105,7 @@ async def test_a_port_is_held_against_containers_and_other_programs(arena, web):
         await other.publish(PortRequest("tcp", 80, LOOPBACK, web.port, web.port))
 
 
-async def test_foreign_listener_is_named(arena):
+async def test_a_foreign_listener_is_reported(arena):
     arena.listen(8080)
     with pytest.raises(PortBindFailed, match="8080/tcp: address already in use") as failure:
         await arena.run_published(PortRequest("tcp", 80, "", 8080))
@@ -123,13 +123,13 @@ async def test_random_ports_are_not_among_those_that_the_host_reserves(arena):
     assert (await arena.run_published()).port in {45050, *range(45052, 45101)}
 
 
-async def test_random_ports_leave_a_container_its_fixed_ones(web):
+async def test_random_ports_avoid_the_fixed_ports_of_the_container(web):
     following = web.port + 1
     ports = await web.publish(PortRequest("tcp", 81), PortRequest("tcp", 82, "", following))
     assert [port.host_port == following for port in ports] == [False, False, True, True]
 
 
-async def test_destroy_gives_everything_back_and_may_be_repeated(arena, web):
+async def test_destroy_releases_everything_and_is_idempotent(arena, web):
     await web.destroy()
     await web.destroy()
     arena.listen(web.port)
@@ -149,7 +149,7 @@ async def test_host_and_none_have_members_without_addresses(arena):
     assert set(await arena.service.list_endpoints(network.id)) == {box.id}
 
 
-async def test_everything_works_while_the_daemon_is_away_and_after(arena, web):
+async def test_networking_works_while_the_daemon_is_down_and_after_its_restart(arena, web):
     await arena.service.close()
     arena.reaches(web, LOOPBACK, web.port)
     await arena.start()
@@ -172,7 +172,7 @@ async def test_stale_rules_are_gone_after_a_restart(arena, web):
     arena.listen(web.port)
 
 
-async def test_firewall_is_back_after_someones_flush(arena, web):
+async def test_the_firewall_is_restored_after_an_external_flush(arena, web):
     change_rules(f"delete table ip {arena.settings.table_name}")
     assert arena.knock(web, LOOPBACK, web.port) != "open"
     await wait_until(arena.list_families)
@@ -187,13 +187,13 @@ async def test_new_ports_work_before_the_restore_is_finished(arena, web):
         arena.reaches(box, LOOPBACK, box.port)
 
 
-async def test_connections_that_linger_dont_keep_a_port_from_us(arena):
+async def test_lingering_connections_do_not_block_a_port(arena):
     with arena.serve(), arena.connect(LOOPBACK):
         arena.accept()[0].close()  # the side that closes first keeps the port in TIME_WAIT
     arena.reaches(await arena.run_published(PortRequest("tcp", 80, "", 80)), LOOPBACK)
 
 
-async def test_a_neighbour_without_a_bridge_leaves_ours_alone(arena, web, tmp_path):
+async def test_another_engine_without_a_bridge_does_not_touch_our_bridge(arena, web, tmp_path):
     """Two engines on one machine; dockerd with --bridge=none deletes the other one's docker0."""
     neighbour = Arena(arena.path, tmp_path / "neighbour", table_name="other", veth_prefix="other")
     for bridge_name in (arena.settings.bridge_name, "none", "none"):  # it had ours until now

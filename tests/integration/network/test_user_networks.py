@@ -54,7 +54,7 @@ async def test_static_address_is_refused_where_docker_refuses_it(arena, network)
     assert (await box.join(chosen, ipv4="10.213.1.77")).ipv4 == "10.213.1.77"
 
 
-async def test_an_interface_that_is_no_bridge_stays_the_hosts(arena):
+async def test_a_host_interface_that_is_not_a_bridge_is_not_taken_over(arena):
     with pytest.raises(Denied, match="existing interface lo is not a bridge"):
         await arena.create(options={OPTION_BRIDGE_NAME: "lo"})
     with Netlink() as netlink:
@@ -89,7 +89,7 @@ async def test_create_is_refused(arena, network):
             await arena.create(*arguments)
 
 
-async def test_chosen_subnets_dodge_routes_of_other_tables(arena):
+async def test_allocated_subnets_avoid_routes_of_other_tables(arena):
     run_tool("route", "add", "blackhole", "10.213.1.0/25", "table", "4213", name="ip")
     chosen = [(await arena.create(name)).pools[0].subnet for name in "ab"]
     assert chosen == ["10.213.2.0/24", "10.213.3.0/24"]
@@ -134,7 +134,7 @@ async def test_networks_are_isolated_from_each_other(arena):
     here.reaches(there, here.gateway, there.port)
 
 
-async def test_internal_network_leads_nowhere(arena, outside):
+async def test_an_internal_network_has_no_egress(arena, outside):
     network = await arena.create(internal=True)
     box = await arena.run(network)
     other = await arena.run(network)
@@ -147,7 +147,7 @@ async def test_internal_network_leads_nowhere(arena, outside):
     assert box.knock(other, network.pools[0].gateway, other.port) == "dropped"
 
 
-async def test_without_icc_neighbours_are_apart_but_for_the_port_of_a_link(arena):
+async def test_without_icc_containers_are_isolated_except_for_linked_ports(arena):
     network = await arena.create(options={OPTION_ICC: "false"})
     client = await arena.run(network)
     target = await arena.run(network)
@@ -168,7 +168,7 @@ async def amend_rules(arena, network, **fields):
     await arena.service._call(arena.service._parts.firewall.add_bridge, wanted)
 
 
-async def test_a_subnet_goes_out_with_the_address_that_was_chosen(arena, network, outside):
+async def test_egress_uses_the_configured_source_address(arena, network, outside):
     await amend_rules(arena, network, source="198.18.77.9")
     arena.add_addresses(outside.interface, "198.18.77.9/24")
     assert (await arena.run(network)).reaches(outside) == "198.18.77.9"
@@ -189,7 +189,7 @@ async def test_trusted_interfaces_reach_published_ports_directly(arena, network,
 # --- removal ---------------------------------------------------------------------------------
 
 
-async def test_remove_needs_nobody_connected_and_takes_the_bridge(arena, network):
+async def test_remove_requires_no_endpoints_and_deletes_the_bridge(arena, network):
     box = await arena.run(network)
     with pytest.raises(NetworkInUse, match="network n has active endpoints"):
         await arena.service.remove("n")
@@ -198,7 +198,7 @@ async def test_remove_needs_nobody_connected_and_takes_the_bridge(arena, network
     assert not arena.find_link(network.bridge_name)
 
 
-async def test_a_removed_network_takes_its_lingering_ports_but_not_those_of_others(arena, network):
+async def test_removing_a_network_deletes_only_its_own_lingering_ports(arena, network):
     """A namespace lives on while the kernel resends what a lost peer hasn't acknowledged."""
     box = await arena.run(network)
     foreign = f"{arena.settings.veth_prefix}0"
@@ -221,7 +221,7 @@ async def remove_unused(arena, networks):
     return [network.name for network in gone], standing
 
 
-async def test_many_unused_networks_go_with_one_update_and_one_commit(arena, monkeypatch):
+async def test_many_unused_networks_are_removed_with_one_update_and_one_commit(arena, monkeypatch):
     networks = [await arena.service.get("bridge"), *[await arena.create(name) for name in "abcd"]]
     await arena.run("b")
     updates = []
@@ -238,7 +238,9 @@ async def test_many_unused_networks_go_with_one_update_and_one_commit(arena, mon
     }
 
 
-async def test_one_bridge_that_stays_keeps_its_rules_and_no_other_network(arena, monkeypatch):
+async def test_an_undeletable_bridge_keeps_its_rules_and_other_networks_are_removed(
+    arena, monkeypatch
+):
     networks = [await arena.create(name) for name in "abc"]
     execute = Netlink.execute
     kept = networks[1]
@@ -257,7 +259,7 @@ async def test_one_bridge_that_stays_keeps_its_rules_and_no_other_network(arena,
     await arena.run(kept)
 
 
-async def test_networks_stand_again_when_their_removal_isnt_written(arena, monkeypatch):
+async def test_networks_are_restored_if_their_removal_cannot_be_stored(arena, monkeypatch):
     networks = [await arena.create(name) for name in "ab"]
 
     def fail(keys):

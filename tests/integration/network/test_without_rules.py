@@ -10,7 +10,7 @@ from sampan.network.model import PortRequest
 pytestmark = pytest.mark.anyio
 
 
-async def test_ports_are_carried_and_the_way_out_is_as_it_is(arena, outside):
+async def test_ports_are_proxied_and_egress_is_left_unchanged(arena, outside):
     await arena.restart(rules=False)
     box = await arena.run_published(HTTP, PortRequest("udp", 53, host_port=5353))
     names = box.listen(53, kind=UDP)
@@ -32,7 +32,7 @@ async def test_a_running_containers_ports_survive_the_change_and_back(arena):
         await arena.is_relayed(box, "127.0.0.1", box.port)
 
 
-async def test_without_userland_proxy_nothing_leads_to_the_port(arena):
+async def test_without_userland_proxy_the_port_is_unreachable(arena):
     await arena.restart(rules=False, relay=False)
     box = await arena.run_published()
     assert arena.knock(box, "127.0.0.1", box.port) == "refused"

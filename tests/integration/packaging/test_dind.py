@@ -50,7 +50,7 @@ def test_tls_is_on_and_clients_find_what_they_need(programs, tmp_path):
     assert (folder / "client/cert.pem").read_bytes() == client, "a restart changes no client's"
 
 
-def test_without_a_folder_for_certificates_there_is_no_tls(programs):
+def test_without_a_directory_for_certificates_there_is_no_tls(programs):
     words = start(programs, certificates="")
     assert "tcp://0.0.0.0:2375" in words
     assert "--tlsverify" not in words

@@ -93,7 +93,7 @@ def test_the_wheel_has_every_file_of_the_package(installed):
         assert any(name.endswith(kept) for name in packed), kept
 
 
-def test_the_sdist_has_the_sources_and_nothing_of_the_machine(installed):
+def test_the_sdist_has_the_sources_and_no_host_specific_files(installed):
     with tarfile.open(installed.sdist) as packed:
         names = packed.getnames()
     inside = {name.partition("/")[2] for name in names}
@@ -108,7 +108,7 @@ def test_the_sdist_has_the_sources_and_nothing_of_the_machine(installed):
     assert not [name for name in inside if name.split("/")[0] in stray or "__pycache__" in name]
 
 
-def test_the_installed_program_is_far_from_the_tree(installed):
+def test_the_installed_program_is_independent_of_the_source_tree(installed):
     code = "import sampan; print(sampan.__file__)"
     where = _run(installed.python, "-c", code).stdout
     assert str(ROOT) not in where
@@ -138,7 +138,7 @@ def test_a_compose_project_is_read_with_its_schema(installed, tmp_path):
     assert "image: busybox" in done.stdout
 
 
-def test_the_hub_has_its_pages_and_their_style(hub):
+def test_the_hub_has_its_templates_and_stylesheets(hub):
     page = hub.call("GET", "/")
     assert page.status == 200
     style = re.search(rb'href="(/static/hub\.css[^"]*)"', page.body)
@@ -148,7 +148,7 @@ def test_the_hub_has_its_pages_and_their_style(hub):
     assert answer.body == (ROOT / "src/sampan/hub/web/static/hub.css").read_bytes()
 
 
-def test_setup_tries_this_machine_from_there(installed):
+def test_the_installed_setup_command_probes_the_host(installed):
     done = installed.run("setup", "--format", "json")
     findings = {finding["Name"]: finding for finding in map(json.loads, done.stdout.splitlines())}
     assert findings["overlay"]["Found"] == findings["bridge"]["Found"] == "works"

@@ -107,7 +107,7 @@ def test_inspect_waits_for_a_start_that_has_made_a_control_group(engine, watch):
     assert state["Running"] or time.monotonic() - began_s >= START_TIMEOUT_S
 
 
-def test_dockers_folders_lead_to_the_writable_layer_also_after_an_upgrade(engine, watch):
+def test_docker_style_paths_resolve_to_the_writable_layer_also_after_an_upgrade(engine, watch):
     engine.docker("exec", "web", "touch", "/written")
     root = engine.home / "data"
     identifier = engine.inspect("web")["Id"]

@@ -97,7 +97,7 @@ def test_service_that_a_deploy_left_down_raises_an_alert(night, engine, build, c
     assert read_story(engine, f"{name}/web")["Diagnosis"] is None
 
 
-def test_line_endings_are_named_although_the_container_is_removed(engine, build, name):
+def test_line_endings_are_diagnosed_although_the_container_is_removed(engine, build, name):
     result = engine.sampan("run", "--rm", "--name", name, build(CRLF), check=False)
     assert CRLF_CAUSE in result.stderr
     assert "run it again without --rm" in await_diagnosis(engine, name, "crlf")
@@ -188,7 +188,7 @@ def test_exit_before_the_dependency_is_ready(engine, compose, name):
 
 
 @pytest.mark.parametrize("between", ["ps", "down"])
-def test_changed_password_is_named_until_it_is_restored(engine, compose, name, between):
+def test_changed_password_is_reported_until_it_is_restored(engine, compose, name, between):
     def deploy(password):
         environment = {"environment": {"MYSQL_PASSWORD": password}}
         services = {"db": SLEEPER | environment | {"volumes": ["data:/var/lib/mysql"]}}

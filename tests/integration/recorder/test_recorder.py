@@ -43,14 +43,14 @@ def read_problems(engine):
     }
 
 
-def test_each_fault_gives_one_alert_and_ordinary_work_none(night):
+def test_each_failure_raises_one_alert_and_normal_operation_raises_none(night):
     slow = {nights.failed_backup, nights.backup_and_test, nights.full_disk, nights.broken_migration}
     plan = [scenario for scenario in nights.FAULTS + nights.WORKS if scenario not in slow]
     faults = nights.live_through(night, plan, random.Random(1)).faults
     assert not faults, "\n".join(faults)
 
 
-def test_status_and_why_tell_of_a_crash_after_an_update(night, engine):
+def test_status_and_why_report_a_crash_after_an_update(night, engine):
     night.compose("shop", "1.4.1", nights.IDLE, "up", "-d")
     night.compose(
         "shop", "1.5.0", r"printf '\033[31mno \033]0;title\007config\n'; exit 3", "up", "-d"
@@ -134,7 +134,7 @@ def test_logs_of_ended_runs_are_kept_until_the_trash_is_emptied(engine):
     assert engine.sampan("why", "kept").stdout.startswith("kept was removed at ")
 
 
-def test_a_visitors_text_stays_text_and_goes_with_the_trash(night, engine):
+def test_untrusted_text_is_not_interpreted_and_is_deleted_with_the_trash(night, engine):
     night.inbox.status = 503
     secrets = {}
     for name, *flags in (["visited"], ["discreet", "-l=org.sampan.trash=false"]):
@@ -159,7 +159,7 @@ def test_a_visitors_text_stays_text_and_goes_with_the_trash(night, engine):
         assert secret not in str(night.inbox.list_about(name)) + engine.sampan("why", name).stdout
 
 
-def test_status_answers_while_a_mounted_folder_does_not(engine, tmp_path):
+def test_status_responds_while_a_mounted_directory_hangs(engine, tmp_path):
     (tmp_path / "below").mkdir()
     engine.docker("create", "-v", f"{tmp_path}/below:/data", BUSYBOX, "true")
     device = os.open("/dev/fuse", os.O_RDWR)
@@ -172,7 +172,7 @@ def test_status_answers_while_a_mounted_folder_does_not(engine, tmp_path):
     assert "a mounted directory isn't responding" in status
 
 
-def test_a_problem_follows_a_rename_and_is_put_away_by_dismiss_or_stop(night, engine):
+def test_a_problem_follows_a_rename_and_is_closed_by_dismiss_or_stop(night, engine):
     night.run("panel", "exit 3")
     night.inbox.await_one("panel")
     engine.docker("rename", "panel", "panel-old")
@@ -206,7 +206,7 @@ def test_a_second_disk_is_watched(night, engine, tmp_path):
         libc.umount2(tmp_path, libc.MNT_DETACH)
 
 
-def test_a_burst_of_large_events_leaves_the_file_small_and_a_crash_told(night, engine):
+def test_a_burst_of_large_events_keeps_the_file_small_and_a_crash_is_reported(night, engine):
     labels = {f"a.{number}": "x" * 2000 for number in range(100)}
     body = {"Image": BUSYBOX, "Cmd": ["sleep", "600"], "Labels": labels}
     engine.call("POST", "/containers/create?name=labelled", body)
@@ -237,7 +237,9 @@ def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
     ]
 
 
-def test_a_crash_that_a_killed_daemon_did_not_record_is_told(night, engine, tmp_path, monkeypatch):
+def test_a_crash_that_a_killed_daemon_did_not_record_is_reported(
+    night, engine, tmp_path, monkeypatch
+):
     script = "[ -e /flags/well ] || { sleep 1; exit 3; }; exec sleep 600"
     night.inbox.status = 503
     engine.docker("run", BUSYBOX, "true")
@@ -256,7 +258,7 @@ def test_a_crash_that_a_killed_daemon_did_not_record_is_told(night, engine, tmp_
     assert "status 3" in night.inbox.await_one("unseen")["text"]
 
 
-def test_what_a_reboot_leaves_down_is_a_problem(night, engine):
+def test_a_container_that_is_down_after_a_reboot_is_a_problem(night, engine):
     engine.start_idle("stays-down")
     engine.start_idle("comes-back", "--restart", "always")
     power_cut.reboot(engine)
@@ -279,7 +281,7 @@ def test_alerts_go_out_while_the_disk_is_full(night, engine):
     assert "had free space again" in night.inbox.await_one("the disk", "resolved")["text"]
 
 
-def test_load_is_drawn_and_summed_over_replicas(engine):
+def test_load_is_charted_and_summed_over_replicas(engine):
     labels = ("-l=com.docker.compose.project=pair", "-l=com.docker.compose.service=web")
     for name in ("one", "two"):
         engine.start_idle(name, *labels, "-m", "32m")

@@ -26,7 +26,7 @@ def test_each_outage_gives_one_alert_and_harmless_events_none(night):
     assert not faults, "\n".join(faults)
 
 
-def test_requests_are_counted_once_without_their_visitors_and_shown(night):
+def test_requests_are_counted_once_anonymously_and_shown(night):
     server = night.engine
     night.serve("counted")
     night.await_status("counted", 200)
@@ -53,7 +53,7 @@ def test_requests_are_counted_once_without_their_visitors_and_shown(night):
 
 
 @pytest.mark.parametrize("order", ["rolling", "stop-first"])
-def test_an_update_is_taken_only_if_its_check_answers(night, order):
+def test_an_update_is_accepted_only_if_its_probe_succeeds(night, order):
     def deploy(mode):
         service = {
             "image": BUSYBOX,
@@ -79,7 +79,7 @@ def test_an_update_is_taken_only_if_its_check_answers(night, order):
     night.sampan(*compose, "down")
 
 
-def test_an_open_outage_outlives_the_daemon_and_the_story_tells_when_it_is_over(night):
+def test_an_open_outage_survives_a_daemon_restart_and_the_timeline_shows_its_end(night):
     server = night.engine
     night.serve("lasting")
     night.await_own_request("lasting")

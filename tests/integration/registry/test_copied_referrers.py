@@ -27,7 +27,7 @@ def read_kinds(server, path):
     return {manifest["digest"]: manifest["artifactType"] for manifest in answer.json["manifests"]}
 
 
-def test_there_and_back(hub, registry):
+def test_referrers_are_copied_in_both_directions(hub, registry):
     image = hub.push_image("v1", name="captain/app")
     there = f"{registry.host}/app"
     sbom = attach(hub, image, "application/spdx+json")

@@ -28,7 +28,7 @@ def short(handler, blob):
 
 
 @pytest.mark.parametrize("fault", [None, fails, damaged, short])
-async def test_what_a_mirror_lacks_comes_from_the_registry(make_engine, fault):
+async def test_content_missing_from_a_mirror_is_pulled_from_the_registry(make_engine, fault):
     with ScriptedRegistry() as registry, ScriptedRegistry() as mirror:
         name = registry.add("a/b", LAYER)
         mirror.add("a/b", LAYER)

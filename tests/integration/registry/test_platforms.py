@@ -72,7 +72,7 @@ async def test_a_copy_has_the_digest_of_what_was_pulled(registry, make_engine):
     assert len(engine.images.list()) == 2
 
 
-async def test_where_the_rest_is_out_of_reach_the_platforms_own_manifest_goes_out(
+async def test_the_platform_manifest_is_pushed_if_other_platforms_are_unavailable(
     registry, make_engine, tmp_path_factory
 ):
     await published(make_engine("builder"), f"{registry.host}/app")

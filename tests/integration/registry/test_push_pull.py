@@ -15,7 +15,7 @@ from support.web_servers import Nginx, proxy_to
 pytestmark = pytest.mark.anyio
 
 
-async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):
+async def test_a_pushed_image_is_pulled_back_unchanged(registry, make_engine):
     engine = make_engine()
     name = f"{registry.host}/ns/app"
     files = {"etc/x": b"hello", "big": random_bytes(3 << 20)}
@@ -27,7 +27,7 @@ async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):
     assert items[-1]["aux"]["Tag"] == "v1"
     digest = items[-1]["aux"]["Digest"]
     assert texts(items)[-2].startswith(f"v1: digest: {digest} size: ")
-    assert engine.images.digests(image.id) == [f"{name}@{digest}"]
+    assert engine.images.list_digests(image.id) == [f"{name}@{digest}"]
 
     gone = [f"{name}:v1", f"{name}@{digest}", image.id, image.chain_id]
     assert await removed(engine, f"{name}:v1") == gone
@@ -94,7 +94,7 @@ async def test_layers_that_came_compressed(registry, make_engine, compression):
     assert engine.images.resolve(f"{name}:t").id == image.id
 
 
-async def test_errors_have_dockers_words(registry, make_engine):
+async def test_error_messages_match_docker(registry, make_engine):
     engine = make_engine()
     name = f"{registry.host}/ns/app"
     await engine.add(f"{name}:v1", {"f": b"1"})
@@ -147,7 +147,7 @@ async def test_a_push_over_the_upload_limit_of_nginx_names_the_setting(
 
 
 @pytest.mark.parametrize("registry", [True], indirect=True, ids=["locked"])
-async def test_only_an_anonymous_push_is_told_to_log_in(registry, make_engine):
+async def test_only_an_anonymous_push_gets_a_login_hint(registry, make_engine):
     engine = make_engine()
     name = f"{registry.host}/private"
     await engine.add(f"{name}:v1", {"f": b"1"})
@@ -209,7 +209,7 @@ async def test_unpushed_layers_compress_the_same_every_time(registry, make_engin
     assert len(digests) == 1
 
 
-async def test_a_client_that_leaves_stops_the_pull_and_leaves_nothing(registry, make_engine):
+async def test_a_client_disconnect_cancels_the_pull_and_leaves_nothing(registry, make_engine):
     name = f"{registry.host}/l"
     maker = make_engine("maker")
     engine = make_engine()

@@ -6,7 +6,7 @@ from contextlib import closing
 from support.tarballs import make_tar
 
 
-def test_the_rows_of_pushed_layers_go_with_their_last_image(own_engine, registry):
+def test_the_rows_of_pushed_layers_are_deleted_with_their_last_image(own_engine, registry):
     def count_rows():
         with closing(sqlite3.connect(own_engine.home / "data/sampan.db")) as database:
             return database.execute(

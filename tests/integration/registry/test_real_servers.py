@@ -132,7 +132,7 @@ async def test_an_engine_pushes_and_another_pulls(front, connect):
 
 
 @EVERYWHERE
-async def test_errors_keep_the_words_of_the_registry(front, connect, hub):
+async def test_errors_preserve_the_registry_message(front, connect, hub):
     engine = connect("engine")
     hub.push("ann/known", "1", who="ann")
     with pytest.raises(SampanError, match="ann/known:2 not found: manifest unknown"):
@@ -153,7 +153,7 @@ async def test_search_import_and_add_get_the_true_bytes(front, connect, tmp_path
 
 
 @EVERYWHERE
-def test_a_hub_mirrors_and_copies(front, hub, tmp_path):
+def test_a_hub_mirrors_and_replicates(front, hub, tmp_path):
     layer = b"layer" * 1000
     name = f"ann/m{front.server.port}"
     image, _ = hub.push(name, "1", who="ann", layer=layer)
@@ -223,7 +223,7 @@ def test_log_drivers_deliver_and_report_refusals(front, driver, site, tmp_path, 
 
 
 @pytest.mark.parametrize("front", ["company"], indirect=True)
-async def test_a_proxy_s_refusals_are_named_without_its_password(front, connect, monkeypatch):
+async def test_proxy_errors_are_reported_without_the_proxy_password(front, connect, monkeypatch):
     with pytest.raises(
         SampanError, match=r'"https://other.test/v2/": proxyconnect: 403 Forbidden$'
     ):
@@ -251,7 +251,7 @@ async def test_plain_http_goes_through_squid_itself(hub, make_engine):
             assert second.images.resolve(f"{host}/ann/plain:1").id == image.id
 
 
-async def test_a_layer_that_nginx_finds_too_large_says_so(hub, make_engine, tmp_path):
+async def test_a_layer_too_large_for_nginx_is_reported(hub, make_engine, tmp_path):
     engine = make_engine()
     with Nginx(
         tmp_path, f"client_max_body_size 1m; location / {{ {proxy_to(hub.address)} }}"

@@ -17,7 +17,7 @@ PULLS = 24
 LAYERS = 3
 
 
-async def test_a_pull_passes_those_that_stall_on_the_same_image(make_engine):
+async def test_a_pull_is_not_blocked_by_stalled_pulls_of_the_same_image(make_engine):
     stalled = threading.Semaphore(0)
     released = threading.Event()
 

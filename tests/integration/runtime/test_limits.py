@@ -12,7 +12,7 @@ from sampan.wire.containers import HostSettings, Ulimit
 STATUS = Path("/proc/self/status").read_text()
 
 
-async def test_statistics_and_update_of_a_living_group(bench):
+async def test_stats_and_update_of_a_live_cgroup(bench):
     host = HostSettings(Memory=64 << 20, MemorySwap=128 << 20, PidsLimit=50)
     task = await bench.launch("sleep", "60", host=host)
     stats = read_stats(bench.layout, task.spec.cgroup_path)
@@ -58,7 +58,7 @@ async def test_a_read_only_root_with_masked_paths(bench):
     assert "0" in text.splitlines()
 
 
-async def test_default_confinement_is_dockers(bench):
+async def test_default_confinement_matches_docker(bench):
     text, _ = await bench.play("grep -E 'CapEff|CapInh|Seccomp:' /proc/self/status")
     assert text.split() == ["CapInh:", "0" * 16, "CapEff:", "00000000a80425fb", "Seccomp:", "2"]
 
@@ -70,7 +70,7 @@ async def test_privileged_gets_what_the_daemon_has(bench):
     assert output == (f"CapEff:\t{mine}\nSeccomp:\t0\n", 0)
 
 
-def test_rejoining_the_own_group_changes_nothing(layout):
+def test_rejoining_the_same_cgroup_changes_nothing(layout):
     before = Path("/proc/self/cgroup").read_text()
     procs_file = find_own_procs_file(layout)
     rejoin_cgroup(procs_file)

@@ -42,7 +42,7 @@ async def test_an_exit_without_a_daemon_is_found_later(bench):
     assert [row["log"] for row in bench.log(task.spec)] == ["end\n"]
 
 
-async def test_a_killed_monitor_ends_its_container_with_137(bench):
+async def test_a_container_exits_with_137_when_its_monitor_is_killed(bench):
     task = await bench.launch("sleep", "60")
     signal_monitor(task, signal.SIGKILL)
     status = await asyncio.wait_for(task.wait(), 60)
@@ -54,14 +54,14 @@ async def test_a_killed_monitor_ends_its_container_with_137(bench):
     )
 
 
-async def test_a_monitor_killed_while_no_daemon_ran_is_buried_at_adoption(bench):
+async def test_a_monitor_killed_while_no_daemon_ran_is_cleaned_up_at_adoption(bench):
     task = await bench.launch("sleep", "60")
     await bench.restart(task)
     signal_monitor(task, signal.SIGKILL)
     assert (await bench.adopt(task.spec)).code == 137
 
 
-async def test_a_killed_zygote_harms_nobody_and_is_replaced(bench):
+async def test_a_killed_zygote_affects_no_container_and_is_replaced(bench):
     task = await bench.launch("sleep", "60")
     old = bench.service.zygote_pid
     os.kill(old, signal.SIGKILL)

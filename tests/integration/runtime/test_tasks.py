@@ -53,7 +53,7 @@ async def test_a_task_whose_launch_was_cancelled_leaves_nothing(bench, command):
     )
 
 
-async def test_the_event_loop_goes_on_while_files_are_removed(bench, monkeypatch):
+async def test_removing_files_does_not_block_the_event_loop(bench, monkeypatch):
     remove = shutil.rmtree
     threads = []
 
@@ -76,7 +76,7 @@ async def test_instant_exits_never_lose_their_status(bench):
         assert (await finish(task)).code == code
 
 
-async def test_a_signal_gives_128_and_its_number(bench):
+async def test_a_signal_gives_exit_code_128_plus_its_number(bench):
     task = await bench.launch("sleep", "60")
     with pytest.raises(Conflict):
         await task.delete()
@@ -105,7 +105,7 @@ async def test_stdin_stays_open_when_a_client_leaves_without_stdin_once(bench):
     await kill(task)
 
 
-async def test_without_open_stdin_there_is_none(bench):
+async def test_without_open_stdin_the_process_has_no_stdin(bench):
     task, stream = await bench.attend("cat")
     assert (await finish(task)).code == 0
     assert await rest_of(stream) == b""
@@ -122,7 +122,7 @@ async def test_a_slow_reader_gets_everything_after_the_exit(bench):
     assert (await finish(task)).code == 0
 
 
-async def test_output_of_an_ended_container_outlives_its_deletion(bench):
+async def test_output_of_an_exited_container_outlives_its_deletion(bench):
     task, stream = await bench.attend("head", "-c", "900000", "/dev/zero", log=False)
     await finish(task)
     assert len(output(await rest_of(stream))) == 900_000
@@ -184,7 +184,7 @@ async def test_exec_has_its_own_streams_and_exit_code(bench):
     await kill(task)
 
 
-async def test_a_monitor_that_can_not_write_goes_on(bench):
+async def test_a_monitor_that_cannot_write_keeps_running(bench):
     """Folders stand in the way of what it writes, as a full disk would."""
     task = await bench.create("sh", "-c", "while [ ! -e /end ]; do sleep 0.05; done; exit 5")
     for name in ("running.json", "exec1.json"):
@@ -211,7 +211,7 @@ async def test_instant_execs_never_lose_their_status(bench):
     await kill(task)
 
 
-async def test_execs_end_with_their_container(bench):
+async def test_execs_exit_with_their_container(bench):
     task = await bench.launch("sleep", "60")
     running = await task.exec(exec_of("x", "sleep", "60"))
     await running.stream.aclose()
@@ -238,14 +238,14 @@ async def test_pause_stops_everything_until_resume(bench):
     await kill(task)
 
 
-async def test_running_out_of_memory_is_told(bench):
+async def test_out_of_memory_is_reported(bench):
     host = HostSettings(Memory=8 << 20, MemorySwap=8 << 20)
     task = await bench.launch("tail", "/dev/zero", host=host)
     status = await finish(task)
     assert (status.code, status.oom_killed) == (137, True)
 
 
-async def test_memory_that_runs_out_is_told_though_nothing_is_killed(bench):
+async def test_out_of_memory_is_reported_even_if_nothing_is_killed(bench):
     """Version 2 of cgroups can't switch the killer off: there the container's end is the sign."""
     host = HostSettings(Memory=8 << 20, MemorySwap=8 << 20, OomKillDisable=True)
     script = "x=0123456789; while :; do x=$x$x; done"  # not in a system call, which would fail

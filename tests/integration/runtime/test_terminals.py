@@ -47,7 +47,7 @@ async def test_an_execs_terminal_belongs_to_its_user(bench):
     await kill(task)
 
 
-async def test_an_exec_that_cannot_run_says_why_with_and_without_a_terminal(bench):
+async def test_an_exec_that_cannot_run_reports_the_reason_with_and_without_a_terminal(bench):
     task = await bench.launch("sleep", "60")
     for terminal in (True, False):
         for command, code, text in (

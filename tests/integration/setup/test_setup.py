@@ -34,7 +34,7 @@ def traces():
     return [trace for trace in (*names, *rules.splitlines()) if TRACE.search(trace)]
 
 
-def test_everything_an_engine_needs_is_tried_and_nothing_stays():
+def test_every_engine_requirement_is_probed_without_leftovers():
     forwarding = Path("/proc/sys/net/ipv4/conf/all/route_localnet").read_text()
     status, findings = look()
     assert status == 0
@@ -56,7 +56,7 @@ def test_the_runtime_sees_the_control_groups_that_are_mounted(tmp_path):
     assert saw == str(Path("/proc/self/ns/cgroup").readlink())
 
 
-def test_without_a_runtime_there_is_no_engine(tmp_path):
+def test_the_engine_cannot_run_without_a_runtime(tmp_path):
     status, findings = look(PATH=str(tmp_path))
     assert status == 1
     assert findings["crun"]["Status"] == "missing"
@@ -64,7 +64,7 @@ def test_without_a_runtime_there_is_no_engine(tmp_path):
     assert "a container" not in findings
 
 
-def test_a_disk_that_can_not_carry_layers_is_refused(tmp_path):
+def test_a_file_system_that_cannot_store_layers_is_refused(tmp_path):
     """An overlay can't be another's upper directory."""
     for name in ("lower", "upper", "work", "merged"):
         (tmp_path / name).mkdir()
@@ -76,7 +76,7 @@ def test_a_disk_that_can_not_carry_layers_is_refused(tmp_path):
     assert re.search(r"\nmissing +data root .*overlay: mount: Invalid argument", done.stdout)
 
 
-def test_a_daemon_that_can_not_start_says_what_to_install(tmp_path):
+def test_a_daemon_that_cannot_start_reports_what_to_install(tmp_path):
     home = tmp_path
     words = ("--data-root", home / "data", "--exec-root", home / "exec", "--pidfile", home / "pid")
     words += ("-H", f"unix://{home}/s.sock", "--bridge", "none")

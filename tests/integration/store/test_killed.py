@@ -53,7 +53,7 @@ def check(store, root):
     assert set((root / "snapshots").iterdir()) == directories | {root / "snapshots/empty"}
     assert list((root / "content/ingest").iterdir()) == []
     for image in store.images.list():
-        assert store.images.references(image.id) or image.tagged_ns == 0
+        assert store.images.list_tags(image.id) or image.tagged_ns == 0
         for layer, name in enumerate(compute_chain_ids(image.spec.rootfs.diff_ids)):
             files = list((store.snapshots.get_upper_dir(name) / f"d{layer}").iterdir())
             assert {file.stat().st_size for file in files} == {40_000}
@@ -72,7 +72,7 @@ DELAYS_MS = [5, 20, 45, 80, 130, 200, 320]
 
 
 @pytest.mark.parametrize("delay_ms", DELAYS_MS)
-def test_a_kill_at_any_moment_tears_nothing(tmp_path, archives, delay_ms):
+def test_a_kill_at_any_point_corrupts_nothing(tmp_path, archives, delay_ms):
     here = Path(__file__).parents[2]
     command = [sys.executable, "-c", LOADER, here, str(tmp_path), str(archives)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as loading:
@@ -100,7 +100,7 @@ def small_disk(tmp_path):
     subprocess.run(["umount", target], check=True)
 
 
-def test_a_full_disk_leaves_nothing_and_what_was_there_works_on(small_disk):
+def test_a_full_disk_leaves_no_partial_data_and_existing_data_still_works(small_disk):
     store = open_storage(small_disk)
     try:
         ImageLoader(**store.stores).load(io.BytesIO(archive(1)))

@@ -57,7 +57,7 @@ def test_a_hundred_and_thirty_layers_mount(snapshotter, mounted):
     assert len(list(root.iterdir())) == 131
     assert (root / "top").read_text() == "129"
     (root / "new").write_text("x")
-    assert (snapshotter.upper("c") / "new").read_text() == "x"
+    assert (snapshotter.get_upper_dir("c") / "new").read_text() == "x"
 
 
 def test_whiteouts_and_opaque_directories_hide_what_is_below(snapshotter, mounted):
@@ -72,7 +72,7 @@ def test_whiteouts_and_opaque_directories_hide_what_is_below(snapshotter, mounte
     assert names == ["d", "d/y", "dir", "dir/new"]
 
 
-def test_what_a_container_does_becomes_a_layer_that_does_the_same(snapshotter, mounted):
+def test_container_changes_become_a_layer_that_reproduces_them(snapshotter, mounted):
     top = stack(snapshotter, {"etc/a": b"1", "etc/b": b"1", "srv/x": b"1", "moved": b"1"})
     snapshotter.prepare("c", top)
     root = mounted("c")
@@ -82,8 +82,8 @@ def test_what_a_container_does_becomes_a_layer_that_does_the_same(snapshotter, m
     (root / "srv").rmdir()
     (root / "srv").mkdir()
     (root / "moved").rename(root / "new")
-    upper = snapshotter.upper("c")
-    lowers = snapshotter.lowers("c")
+    upper = snapshotter.get_upper_dir("c")
+    lowers = snapshotter.list_lower_dirs("c")
     changes = [f"{'CAD'[change.kind]} {change.path}" for change in list_changes(upper, lowers)]
     assert changes == ["C /etc", "C /etc/a", "D /etc/b", "D /moved", "A /new", "C /srv", "D /srv/x"]
     out = io.BytesIO()
@@ -136,10 +136,10 @@ def test_a_volatile_mount_may_be_followed_by_another_one(snapshotter, mounted, l
             out.write(b"x")
             os.fsync(out.fileno())
         unmount(root)
-    assert (snapshotter.upper("c") / "log").read_bytes() == b"xxx"
+    assert (snapshotter.get_upper_dir("c") / "log").read_bytes() == b"xxx"
 
 
-def test_a_folder_that_is_on_overlay_itself_says_so(tmp_path, mounted, snapshotter):
+def test_a_directory_on_overlayfs_is_reported(tmp_path, mounted, snapshotter):
     snapshotter.check_overlay()
     snapshotter.prepare("a", None)
     with closing(Database(tmp_path / "inner")) as database:

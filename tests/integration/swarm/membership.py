@@ -143,7 +143,9 @@ def leads(node):
 
 
 async def set_role(at, node_id, role):
-    await update_node(at.store(), node_id, lambda n: replace(n, spec=replace(n.spec, Role=role)))
+    await update_node(
+        at.get_store(), node_id, lambda n: replace(n, spec=replace(n.spec, Role=role))
+    )
 
 
 @asynccontextmanager
@@ -157,7 +159,7 @@ async def lab(folder):
         patch.setattr(swarm_joining, "RETRY_DELAY_S", 0.1)
         patch.setattr(roles, "RECONCILE_INTERVAL_S", 0.3)
         patch.setattr(swarm_manager, "RETRY_DELAY_S", 0.1)
-        # Etcd waits for peers and clients that are gone.
+        # etcd waits for peers and clients that are gone.
         patch.setattr(process, "STOP_TIMEOUT_S", 0.5)
         patch.setattr(process, "read_version", AsyncMock(return_value=version))
         try:

@@ -43,7 +43,7 @@ class Signer:
         self._folder = folder
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._subject = _name("a company's CA")
-        certificate = self._sign(self._subject, self._key.ensure_public_key(), [], is_ca=True)
+        certificate = self._sign(self._subject, self._key.public_key(), [], is_ca=True)
         self.root.write_bytes(certificate)
 
     def _sign(self, subject, public, hosts, *, is_ca):
@@ -101,9 +101,7 @@ class Signer:
                 """Nothing."""
 
         key = ec.generate_private_key(ec.SECP256R1())
-        certificate = self._sign(
-            _name("signing server"), key.ensure_public_key(), [host], is_ca=False
-        )
+        certificate = self._sign(_name("signing server"), key.public_key(), [host], is_ca=False)
         pair = self._folder / "server.pem"
         form = serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         pair.write_bytes(certificate + key.private_bytes(serialization.Encoding.PEM, *form))

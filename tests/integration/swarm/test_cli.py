@@ -72,7 +72,7 @@ def test_a_service_from_its_creation_to_its_rollback(swarm, service):
     assert swarm.docker("service", "inspect", "-f", env, "web").stdout == "null 2\n"
 
 
-def test_an_update_that_is_rolled_back_ends_with_status_1(swarm, service):
+def test_an_update_that_is_rolled_back_exits_with_status_1(swarm, service):
     service("web", "--update-failure-action", "rollback", *MONITORS, *SLEEP)
     # The init process starts before it fails, and only a failure within the monitor period counts.
     broken = ("--entrypoint", "nosuch", "--update-monitor", "30s")
@@ -89,7 +89,7 @@ def test_a_port_thats_taken_is_refused_with_its_owner(swarm, service):
     assert "port '48091' is already in use by service 'first'" in refused.stderr
 
 
-def test_no_network_at_all_is_nothing_that_a_service_can_have(swarm):
+def test_a_service_cannot_use_the_none_network(swarm):
     """As dockerd: it isn't among the swarm's networks."""
     words = ("service", "create", "-d", "--name", "alone", "--network", "none", *SLEEP)
     for client in (swarm.sampan, swarm.docker):
@@ -115,7 +115,7 @@ def test_a_job_runs_until_it_is_complete(swarm, service):
     assert swarm.sampan("service", "logs", "--raw", "job").stdout == "done\ndone\n"
 
 
-def test_a_stack_brings_its_files_and_goes_as_a_whole(swarm, tmp_path):
+def test_a_stack_is_deployed_with_its_files_and_removed_completely(swarm, tmp_path):
     (tmp_path / "stack.yml").write_text(STACK)
     (tmp_path / "token").write_text("token\n")
     swarm.sampan("stack", "deploy", "-c", tmp_path / "stack.yml", "st")
@@ -129,7 +129,7 @@ def test_a_stack_brings_its_files_and_goes_as_a_whole(swarm, tmp_path):
     assert "st_" not in swarm.docker("secret", "ls").stdout
 
 
-def test_overlay_networks_are_listed_with_the_nodes_own(swarm):
+def test_overlay_networks_are_listed_with_local_networks(swarm):
     swarm.sampan("network", "create", "-d", "overlay", "--attachable", "back")
     shown = swarm.docker("network", "ls", "--format", "{{.Name}} {{.Driver}} {{.Scope}}").stdout
     assert {"back overlay swarm", "ingress overlay swarm", "bridge bridge local"} <= set(

@@ -41,7 +41,7 @@ async def test_a_swarm_begins_with_an_external_ca(nodes, signer):
     assert two.get_cluster() == cluster
 
 
-async def test_to_an_external_ca_and_back(nodes, signer):
+async def test_switching_to_an_external_ca_and_back(nodes, signer):
     first, worker, two = await nodes.three()
     root = signer.root.read_text()
     with pytest.raises(InvalidArgument, match="at least one valid, reachable external CA"):

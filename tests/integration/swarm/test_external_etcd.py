@@ -48,24 +48,24 @@ async def test_the_second_manager_leads_after_the_first(lab, endpoint, tmp_path)
     first = await lab.init("one")
     await until(lambda: leads(first))
     two = await lab.join("two", "one", "manager")
-    await first.store().apply(Create(config("before")))
+    await first.get_store().apply(Create(config("before")))
     assert not (tmp_path / "one" / "data" / "etcd").exists()
-    await until(lambda: two.store().tables.find(Config, "before"))
+    await until(lambda: two.get_store().tables.find(Config, "before"))
     assert not leads(two)
     await lab.nodes["one"].close()
     await until(lambda: leads(two))
-    await two.store().apply(Create(config("after")))
+    await two.get_store().apply(Create(config("after")))
     again = await lab.restart("one")
-    await until(lambda: again.is_ready and again.store().tables.find(Config, "after"))
+    await until(lambda: again.is_ready and again.get_store().tables.find(Config, "after"))
     assert not leads(again)
 
 
-async def test_a_leader_is_demoted_and_the_last_manager_takes_all_with_it(lab, endpoint):
+async def test_a_leader_is_demoted_and_the_last_manager_deletes_all_data_on_leaving(lab, endpoint):
     first = await lab.init("one")
     two = await lab.join("two", "one", "manager")
     await until(lambda: leads(first))
     await set_role(two, first.node_id, "worker")
-    await until(lambda: two.store().tables.find(Node, first.node_id).role == "worker")
+    await until(lambda: two.get_store().tables.find(Node, first.node_id).role == "worker")
     await until(lambda: leads(two))
     await until(lambda: not first.get_manager_states())
     await until(lambda: not first.is_leaderless() and not two.is_leaderless())
@@ -84,10 +84,10 @@ async def test_one_prefix_is_one_swarm(lab, endpoint):
         await lab.init("two", ForceNewCluster=True)
     lab.etcd = ExternalEtcd((endpoint,), f"{lab.etcd.prefix}too/")
     other = await lab.init("two")
-    assert other.store().tables.count(Cluster) == first.store().tables.count(Cluster) == 1
+    assert other.get_store().tables.count(Cluster) == first.get_store().tables.count(Cluster) == 1
 
 
-async def test_a_manager_with_another_store_is_told(lab, endpoint, monkeypatch):
+async def test_a_manager_with_a_different_store_gets_an_error(lab, endpoint, monkeypatch):
     await lab.init("one")
     monkeypatch.setattr(swarm, "WAIT_TIMEOUT_S", 0.5)
     for name, etcd, why in (
@@ -100,7 +100,7 @@ async def test_a_manager_with_another_store_is_told(lab, endpoint, monkeypatch):
         await until(lambda name=name, why=why: why in lab.nodes[name].get_info().Error)
 
 
-async def test_a_manager_keeps_the_sort_of_store_that_it_has(lab):
+async def test_a_manager_keeps_its_store_type(lab):
     etcd, lab.etcd = lab.etcd, None
     await lab.init("own")
     lab.etcd = etcd
@@ -112,7 +112,7 @@ async def test_a_manager_keeps_the_sort_of_store_that_it_has(lab):
     await until(lambda: "stores the swarm in an external etcd" in outside.get_info().Error)
 
 
-async def test_an_endpoint_that_falls_silent_is_left(lab, endpoint):
+async def test_an_unresponsive_endpoint_triggers_failover(lab, endpoint):
     ways = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
     port = int(endpoint.rpartition(":")[2])
     lab.etcd = ExternalEtcd(
@@ -127,8 +127,8 @@ async def test_an_endpoint_that_falls_silent_is_left(lab, endpoint):
         await node.close()
 
 
-async def test_as_many_changes_at_once_as_an_etcd_takes_by_default(lab):
-    store = (await lab.init("one")).store()
+async def test_transactions_fit_the_default_operation_limit_of_etcd(lab):
+    store = (await lab.init("one")).get_store()
     changes = [Create(config(f"many{number}")) for number in range(store.max_changes)]
     await store.apply(*changes)
     assert store.tables.find_named(Config, "many0")
@@ -146,25 +146,25 @@ def signed(folder):
     return [str(path) for path in files]
 
 
-async def test_certificates_on_both_ends(nodes, tmp_path):
+async def test_mutual_tls(nodes, tmp_path):
     authority, certificate, key = signed(tmp_path)
     where = {"cert": certificate, "key": key, "trusted-ca": authority}
     options = [f"--{name}-file={path}" for name, path in where.items()]
     with plain_etcd(tmp_path / "etcd", options=(*options, "--client-cert-auth")) as endpoint:
-        nodes.etcd_dir = ExternalEtcd((endpoint,), "/tls/", authority)
+        nodes.etcd = ExternalEtcd((endpoint,), "/tls/", authority)
         with pytest.raises(SampanError):
             await nodes.init("one")
-        nodes.etcd_dir = ExternalEtcd((endpoint,), "/tls/", authority, certificate, key)
+        nodes.etcd = ExternalEtcd((endpoint,), "/tls/", authority, certificate, key)
         first = await nodes.init("one")
-        await first.store().apply(Create(config("written")))
+        await first.get_store().apply(Create(config("written")))
         await first.close()
 
 
-async def test_a_user_whose_tokens_end_under_way(nodes, tmp_path):
+async def test_password_authentication_survives_token_expiry(nodes, tmp_path):
     password = tmp_path / "password"
     with plain_etcd(tmp_path / "etcd") as endpoint:
         ask_for_passwords(endpoint, "/users/")
-        nodes.etcd_dir = ExternalEtcd(
+        nodes.etcd = ExternalEtcd(
             (endpoint,), "/users/", user="sampan", password_file=str(password)
         )
         password.write_text("wrong\n")
@@ -174,13 +174,13 @@ async def test_a_user_whose_tokens_end_under_way(nodes, tmp_path):
         password.write_text("ahoy\n")
         first = await nodes.init("one")
         await until(lambda: leads(first))
-        await first.store().apply(Create(config("before")))
+        await first.get_store().apply(Create(config("before")))
         # new users end all tokens, and this one's password is another one now
         etcdctl(endpoint, "user passwd --interactive=false sampan", user="root:r", stdin="new\n")
         etcdctl(endpoint, "user add late:x", "user grant-role late sampan", user="root:r")
         password.write_text("new")
-        await first.store().apply(Create(config("after")))
-        await until(lambda: first.store().tables.find(Config, "after"))
+        await first.get_store().apply(Create(config("after")))
+        await until(lambda: first.get_store().tables.find(Config, "after"))
         await first.close()
 
 
@@ -193,7 +193,7 @@ def daemons(tmp_path):
         yield lab, stack.enter_context(etcd)  # it outlives the lab, whose managers leave
 
 
-def test_daemons_survive_the_leader(daemons):
+def test_daemons_survive_the_loss_of_the_leader(daemons):
     lab, endpoint = daemons
     first, second = lab.nodes
     health = ("busybox", "wget", "-qO-", f"{endpoint}/health")

@@ -33,16 +33,16 @@ async def until_each_sees(count, *managers):
 async def test_init_join_and_restart(nodes):
     first = await nodes.init("one")
     assert first.get_info().LocalNodeState == "active"
-    assert first.store().tables.find_named(Network, "ingress").ingress
+    assert first.get_store().tables.find_named(Network, "ingress").ingress
     with pytest.raises(Unavailable, match="already part of a swarm"):
         await first.init(InitRequest(ListenAddr="127.0.0.1:2377"))
     worker = await nodes.join("worker", "one", "worker")
     assert [peer.NodeID for peer in worker.get_info().RemoteManagers] == [first.node_id]
     with pytest.raises(Unavailable, match="Worker nodes can't be used"):
-        worker.store()
+        worker.get_store()
     two = await nodes.join("two", "one", "manager")
     roles = {"worker", "manager"}
-    await until(lambda: {node.role for node in two.store().tables.all(Node)} == roles)
+    await until(lambda: {node.role for node in two.get_store().tables.all(Node)} == roles)
     for name in ("one", "worker"):
         before = nodes.nodes[name].node_id
         again = await nodes.restart(name)
@@ -53,7 +53,7 @@ async def test_init_join_and_restart(nodes):
     await write(two)
 
 
-async def test_who_is_let_in(nodes):
+async def test_only_authorized_nodes_can_join(nodes):
     first = await nodes.init("one")
     with pytest.raises(InvalidArgument, match="invalid join token"):
         await nodes.join("x", "one", token="SWMTKN-1-none")
@@ -81,7 +81,7 @@ async def test_who_is_let_in(nodes):
     peer_port = first._member.manager.process.settings.peer_advertise
     with pytest.raises((NodeUnreachable, SampanError)):
         await client.call(peer_port, PeerMethod("/members", NoneType, bytes, verb="GET"), None)
-    await first.store().apply(Remove(node_of(first, worker.node_id)))
+    await first.get_store().apply(Remove(node_of(first, worker.node_id)))
     with pytest.raises(Unauthenticated):
         await client.call(at, MEMBERSHIP, None)
     for connection in (client, anonymous):
@@ -105,7 +105,7 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
     await until(lambda: first._member.role == "manager" and first.is_ready)
 
 
-async def test_the_root_is_rotated_under_way(nodes):
+async def test_the_root_ca_is_rotated_in_a_running_swarm(nodes):
     first, _, _ = await nodes.three()
     before = first.get_cluster()
     await nodes.rotate(first, CertificateConfig())
@@ -120,7 +120,7 @@ async def test_a_locked_manager_waits_for_its_key(nodes):
     locked = await nodes.restart("one")
     assert locked.get_info().LocalNodeState == "locked"
     with pytest.raises(Unavailable, match="needs to be unlocked"):
-        locked.store()
+        locked.get_store()
     with pytest.raises(Unauthenticated, match="invalid key provided"):
         await locked.unlock(key[:-4] + ("AAAA" if key[-4:] != "AAAA" else "BBBB"))
     await locked.unlock(key)
@@ -133,14 +133,14 @@ async def test_a_locked_manager_waits_for_its_key(nodes):
     assert open_again.get_cluster().unlock_key == ""
 
 
-async def test_lost_quorum_is_said_and_mended_by_force(nodes):
+async def test_lost_quorum_is_reported_and_fixed_by_force_new_cluster(nodes):
     first, worker, two = await nodes.three()
     await two.close()
     with pytest.raises(NoQuorum, match="does not have a leader"):
-        await first.store().apply(Create(config("refused")))
+        await first.get_store().apply(Create(config("refused")))
     again = await nodes.restart("one")  # etcd serves nobody until there's a quorum
     with pytest.raises(Unavailable, match="Manager is being prepared"):
-        again.store()
+        again.get_store()
     await nodes.force("one", AutoLockManagers=True)
     assert again.get_cluster().unlock_key
     await until(lambda: again._files.is_locked)
@@ -181,7 +181,7 @@ async def test_leaving_without_a_manager_in_reach(nodes):
     assert worker.get_info().LocalNodeState == "inactive"
 
 
-async def test_nobody_at_the_address_to_join_at(nodes):
+async def test_joining_an_unreachable_address(nodes):
     nodes.ports["nobody"] = 1
     token = f"SWMTKN-1-{'0' * 50}-{'0' * 25}"
     with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1 can't be reached"):
@@ -201,7 +201,7 @@ async def test_nodes_that_speak_ipv6(nodes):
     await write(two)
 
 
-async def test_a_port_that_is_taken_is_said_at_once(nodes):
+async def test_a_port_in_use_is_reported_immediately(nodes):
     first = nodes.new("one")
     why = f"^listen tcp {nodes.address('one')}: bind: address already in use$"
     with (

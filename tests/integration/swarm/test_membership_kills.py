@@ -31,7 +31,7 @@ class Copied(NodeFiles):
         self.copy()
 
 
-async def test_a_join_that_was_killed_anywhere_goes_on_as_the_same_node(nodes, tmp_path):
+async def test_a_join_killed_at_any_point_resumes_as_the_same_node(nodes, tmp_path):
     first = await nodes.init("one")
     home = tmp_path / "worker"
     worker = await nodes.join("worker", "one", "worker", files=Copied(home / "data", home / "run"))
@@ -41,10 +41,10 @@ async def test_a_join_that_was_killed_anywhere_goes_on_as_the_same_node(nodes, t
         again = await nodes.restart(f"again{number}", NodeFiles(copy, home / f"run{number}"))
         await until(lambda node=again: node.is_ready)
         assert again.node_id == worker.node_id
-    assert len(first.store().tables.all(Node)) == 2
+    assert len(first.get_store().tables.all(Node)) == 2
 
 
-async def test_an_init_that_was_killed_anywhere_is_done_or_never_was(nodes, tmp_path):
+async def test_an_init_killed_at_any_point_is_atomic(nodes, tmp_path):
     home = tmp_path / "one"
     before = (await nodes.init("one", Copied(home / "data", home / "run"))).node_id
     outcomes = []
@@ -68,7 +68,7 @@ async def test_a_lost_store_is_restored_from_its_backup(nodes):
     again = await nodes.restart("one")
     await until(lambda: "data of the swarm's store is missing" in again.get_info().Error)
     await nodes.force("one")
-    assert again.store().tables.count(Node) == 2
+    assert again.get_store().tables.count(Node) == 2
     await write(again)
     await until(lambda: [state.leads for state in again.get_manager_states().values()] == [True])
     with socket.create_server(("127.0.0.1", 0)) as busy:

@@ -61,7 +61,7 @@ def fill(old):
     old.sampan("create", "--name", "idle", "--network", "container:db", BUSYBOX, "true")
 
 
-def test_everything_moves_and_goes_back(pair, tmp_path):
+def test_everything_is_migrated_and_migrated_back(pair, tmp_path):
     old, new = pair
     fill(old)
     service = {"image": BUSYBOX, "configs": ["conf"], "network_mode": "none"}
@@ -130,7 +130,7 @@ def go_back(old, new, docker, ours):
     assert old.sampan("image", "inspect", "renamed:1").stdout
 
 
-def test_what_does_not_start_here_runs_there_again(pair):
+def test_a_container_that_fails_to_start_in_sampan_runs_in_docker_again(pair):
     old, new = pair
     fill(old)
     new.import_busybox()

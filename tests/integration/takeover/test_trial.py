@@ -18,7 +18,7 @@ BROKEN = {"runtimes": {"broken": {"path": "/bin/false"}}, "default-runtime": "br
         ({"default-runtime": "missing"}, "default runtime 'missing' does not exist"),
     ],
 )
-def test_a_container_is_started_with_the_settings(tmp_path, settings, why):
+def test_a_test_container_is_started_with_the_migrated_settings(tmp_path, settings, why):
     folder = tmp_path / "trial"
     text = json.dumps(settings) if settings else ""
     if why:

@@ -81,7 +81,7 @@ def test_layers_keep_removals_and_owners_through_build_save_and_load(machine):
     assert run(machine, image="made", script="ls /a; test ! -e /b; stat -c %u /a") == "999\n"
 
 
-def test_device_nodes_of_images_are_left_out_and_unmapped_owners_are_named(machine):
+def test_device_nodes_of_images_are_skipped_and_unmapped_owners_are_reported(machine):
     node = make_archive(type=tarfile.CHRTYPE, devmajor=1, devminor=3)
     machine.sampan("import", "-", "node", stdin=node)
     refused = machine.sampan("import", "-", stdin=make_archive(uid=70000), check=False)
@@ -109,7 +109,7 @@ def test_a_privileged_container_may_share_all_namespaces_of_the_host(machine):
     assert ADDRESS in run(machine, *shared, script="test -d /sys/class/net; ip address")
 
 
-def test_volumes_have_subordinate_owners_and_come_back_from_the_trash(machine):
+def test_volumes_have_subordinate_owners_and_are_restored_from_the_trash(machine):
     run(machine, "-v", "kept:/v", script="touch /v/file; chown 7 /v/file")
     point = machine.sampan("volume", "inspect", "-f", "{{.Mountpoint}}", "kept").stdout.strip()
     assert Path(point, "file").stat().st_uid == FIRST_ID + (6 if machine.owner == UID else 7)
@@ -161,7 +161,7 @@ def test_lxc_without_nesting_is_refused_with_the_remedy():
         assert "nesting=1" in checked.stdout
 
 
-def test_the_client_finds_the_rootless_engine_which_says_what_it_is(rootless):
+def test_the_client_finds_the_rootless_engine_which_reports_rootless_mode(rootless):
     info = json.loads(rootless.run("sampan", "info", "--format", "json").stdout)
     assert "name=rootless" in info["SecurityOptions"]
     assert (info["CgroupDriver"], info["MemoryLimit"]) == ("none", False)
@@ -178,7 +178,7 @@ def test_the_client_finds_the_rootless_engine_which_says_what_it_is(rootless):
         ("swarm init", "can't be a swarm node"),
     ],
 )
-def test_what_needs_root_is_refused_with_the_reason(rootless, command, reason):
+def test_features_that_need_root_are_refused_with_the_reason(rootless, command, reason):
     assert reason in rootless.sampan(*command.split(), check=False).stderr
 
 
@@ -234,7 +234,7 @@ def test_a_rolling_update_hands_the_port_over(rootless):
         assert rootless.run("busybox", "wget", "-qO-", "127.0.0.1:8004").stdout == f"{page}\n"
 
 
-def test_udp_is_carried_both_ways(rootless):
+def test_udp_is_forwarded_in_both_directions(rootless):
     rootless.sampan("run", "-d", "--name=udp", "-p", "5353:53/udp", *WEB)
     pid = rootless.sampan("inspect", "-f", "{{.State.Pid}}", "udp").stdout.strip()
     server, client = (
@@ -250,7 +250,7 @@ def test_udp_is_carried_both_ways(rootless):
         assert client.recvfrom(10) == (b"echo", (ADDRESS, 5353))
 
 
-def test_a_killed_keeper_is_replaced_with_its_ports(rootless):
+def test_a_killed_port_driver_is_replaced_with_its_ports(rootless):
     rootless.sampan("run", "-d", "--name=kept", "-p", "127.0.0.1:8003:80", *WEB)
     rootless.run("kill", "-9", *find_processes(rootless, "rootless.keeper"))
     eventually(lambda: is_served(rootless, "127.0.0.1:8003"))
@@ -258,7 +258,7 @@ def test_a_killed_keeper_is_replaced_with_its_ports(rootless):
     assert "no cgroups" in rootless.sampan("pause", "kept", check=False).stderr
 
 
-def test_slirp4netns_and_a_delegated_group_work_and_nothing_stays():
+def test_slirp4netns_and_a_delegated_cgroup_work_without_leftovers():
     with Account(delegated=True) as account:
         account.administer(f"mount --bind /dev/null {shutil.which('pasta')}")
         account.start()
@@ -281,7 +281,7 @@ def test_setup_checks_the_account_and_adds_a_context(rootless):
     assert rootless.host in rootless.run("sampan", "context", "inspect", "sampan-rootless").stdout
 
 
-def test_an_account_is_told_what_it_lacks_and_needs_no_runtime_folder():
+def test_missing_prerequisites_are_reported_and_no_runtime_directory_is_needed():
     with Account() as account:
         del account.environment["XDG_RUNTIME_DIR"]
         account.pidfile = account.home / ".local/state/sampan/sampan.pid"

@@ -106,7 +106,7 @@ def test_a_broken_digest_is_undone_and_not_tried_again(engine, registry):
     ]
 
 
-def test_an_update_that_a_kill_broke_off_is_made_again(engine, registry):
+def test_an_update_interrupted_by_a_kill_is_retried(engine, registry):
     image = registry.release("cut:latest", "one")
     run(engine, "cut", image, update="digest", **{"update.monitor": "3s"})
     successor = inspect(engine, "cut", "{{.Id}}")[:12] + "_cut"
@@ -142,7 +142,7 @@ def test_versions_are_followed_and_every_wait_has_its_reason(engine, registry):
     assert "must be digest, minor, patch or /REGEX/" in rows["wrong"]["Status"]
 
 
-def test_an_owner_and_its_sharer_are_updated_together(engine, registry):
+def test_a_namespace_owner_and_its_sidecar_are_updated_together(engine, registry):
     image = registry.release("pair:latest", "one")
     run(engine, "vpn", image, update="digest")
     shared = ("--network", "container:vpn", "-l", "org.sampan.update=digest", *QUICK)
@@ -159,7 +159,7 @@ def test_an_owner_and_its_sharer_are_updated_together(engine, registry):
     eventually(lambda: time.sleep(0.3) or read("app") == wanted)
 
 
-def test_an_owner_need_not_listen_on_the_ports_of_its_sharers(engine, registry):
+def test_a_namespace_owner_need_not_listen_on_the_ports_of_its_sidecars(engine, registry):
     image = registry.release("tunnel:latest", "one")
     run(engine, "tunnel", image, update="digest", **{"update.timeout": "1s"})
     shared = ("--network", "container:tunnel", *QUICK)
@@ -170,7 +170,7 @@ def test_an_owner_need_not_listen_on_the_ports_of_its_sharers(engine, registry):
     await_word(engine, "tunnel", "two")
 
 
-def test_a_volume_stays_when_the_new_image_no_longer_declares_it(engine, registry):
+def test_a_volume_is_retained_when_the_new_image_no_longer_declares_it(engine, registry):
     image = f"{registry.host}/store:1.0.0"
     engine.sampan("create", "--name", "base", registry.release("store:0.1.0", "one"))
     engine.sampan("commit", "-c", "VOLUME /data", "base", image)

@@ -74,7 +74,7 @@ def engine(file_engine):
     file_engine.call("POST", '/volumes/prune?filters={"all":["true"]}')
 
 
-def test_a_failed_migration_of_sqlite_is_set_back_also_after_kills(engine, tmp_path):
+def test_a_failed_sqlite_migration_is_reverted_also_after_kills(engine, tmp_path):
     shop = migrations.Shop(engine, tmp_path)
     assert migrations.migrate_sqlite(shop, 0).faults == []
     (kept,) = (engine.home / "data/volumes/site_data/_snapshots").glob("replaced-*")
@@ -98,7 +98,7 @@ def test_rollback_with_data_undoes_migrations_of_postgresql(engine, tmp_path):
     assert migrations.migrate_postgres(shop, ["3"]).faults == []
 
 
-def test_bind_mounts_are_set_back_in_place_and_their_content_is_kept(engine, tmp_path):
+def test_bind_mounts_are_reverted_in_place_and_their_content_is_kept(engine, tmp_path):
     (single := tmp_path / "single").write_text("old")
     site = Writer(engine, tmp_path, "./data", mounts="'./single:/single'", update="snapshot: true")
     (site.data / "owned").touch()
@@ -122,7 +122,7 @@ def test_changes_that_begin_in_one_second_each_get_their_snapshot(engine, tmp_pa
     assert len(list(site.data.with_name("_snapshots").iterdir())) == 3
 
 
-def test_data_that_another_container_may_write_is_left_and_named(engine, tmp_path):
+def test_data_that_another_container_may_write_is_not_reverted_and_is_reported(engine, tmp_path):
     site = Writer(engine, tmp_path)
     engine.start_idle("other", "-v", "site_data:/d")
     site.release("crash")
@@ -132,7 +132,7 @@ def test_data_that_another_container_may_write_is_left_and_named(engine, tmp_pat
     assert site.read_runs() == ["1", "end", "crash", "1"]
 
 
-def test_the_result_says_when_the_old_version_stays_down(engine, tmp_path):
+def test_the_result_reports_when_the_old_version_remains_down(engine, tmp_path):
     site = Writer(engine, tmp_path, update="snapshot: no", restart="'no'")
     (site.data / "crash-1").touch()
     (site.data / "wait-1").touch()
@@ -189,7 +189,7 @@ def test_a_stop_during_an_update_stops_both_versions(engine, tmp_path, verb, upd
     assert site.count_containers() == 1
 
 
-def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):
+def test_a_removal_during_an_update_reverts_the_data(engine, tmp_path):
     site = Writer(engine, tmp_path)
     with site.hold() as client:
         eventually(lambda: "2" in site.read_runs())
@@ -199,7 +199,7 @@ def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):
     assert site.count_containers() == 0
 
 
-def test_networks_outlast_the_pause_of_an_update_and_that_of_a_restart(engine, tmp_path):
+def test_networks_survive_the_downtime_of_an_update_and_of_a_restart(engine, tmp_path):
     site = Writer(engine, tmp_path)
     engine.docker("network", "create", "looping")
     engine.docker("run", "-d", "--restart=always", "--network=looping", BUSYBOX, "false")
@@ -212,7 +212,7 @@ def test_networks_outlast_the_pause_of_an_update_and_that_of_a_restart(engine, t
     assert "DOWN" not in failing.result()
 
 
-def test_the_removal_of_the_hidden_container_brings_the_old_one_back(engine, tmp_path):
+def test_removing_the_hidden_successor_restores_the_old_container(engine, tmp_path):
     site = Writer(engine, tmp_path)
     with site.hold() as client:
         eventually(lambda: "2" in site.read_runs())

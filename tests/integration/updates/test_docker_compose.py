@@ -123,7 +123,7 @@ def test_up_loses_no_request_and_undoes_a_bad_release(shop, compose):
 
 
 @pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
-def test_after_a_failed_migration_the_old_version_serves_and_each_command_is_real(shop, compose):
+def test_after_a_failed_migration_the_old_version_serves_and_commands_take_effect(shop, compose):
     shop.run(compose, "1", "up", "-d")
     first = shop.engine.inspect("shop-web-1")["Id"]
     with shop.losing_no_request():
@@ -140,7 +140,7 @@ def test_after_a_failed_migration_the_old_version_serves_and_each_command_is_rea
     assert shop.engine.call("GET", "/containers/json?all=1") == []
 
 
-def test_a_failed_update_calls_those_of_its_dependants_off(shop):
+def test_a_failed_update_cancels_the_updates_of_its_dependents(shop):
     worker = {"command": "sleep 300", "labels": ROLLING, "depends_on": ["web"]}
     shop.define({"worker": worker}, depends_on={})
     shop.run(COMPOSE_2, "1", "up", "-d", "worker")
@@ -157,7 +157,7 @@ def test_a_failed_update_calls_those_of_its_dependants_off(shop):
     assert "shop/worker" not in list_alerted()
 
 
-def test_a_release_that_spoils_its_volume_is_undone_with_the_data(shop):
+def test_a_release_that_corrupts_its_volume_is_undone_with_the_data(shop):
     shop.define(volumes=["data:/data"])
     shop.run(COMPOSE_2, "1", "up", "-d")
     shop.ask()
@@ -253,7 +253,7 @@ def test_after_create_up_follows_its_own_file_and_start_the_created_one(shop, co
     assert read_version() == "3"
 
 
-def test_a_stop_is_real_after_compose_has_left_during_its_create(shop):
+def test_a_stop_takes_effect_after_compose_disconnected_during_create(shop):
     shop.run(COMPOSE_2, "1", "up", "-d")
     old = shop.engine.inspect("shop-web-1")
     labels = old["Config"]["Labels"] | {"com.docker.compose.replace": "web-1"}
@@ -273,7 +273,7 @@ def test_compose_prints_the_warnings_about_the_new_container(shop):
     assert "drian" in shop.run(COMPOSE_2, "1", "create")
 
 
-def test_a_second_up_says_that_an_update_is_running(shop):
+def test_a_second_up_reports_that_an_update_is_running(shop):
     unready = {"test": "[ $$VERSION = 1 ]", "start_period": "5m"}
     shop.define(volumes=["data:/data"], healthcheck=unready, depends_on={})
     shop.run(COMPOSE_2, "1", "up", "-d", "web")
@@ -288,7 +288,7 @@ def test_a_second_up_says_that_an_update_is_running(shop):
 
 
 @pytest.mark.parametrize("flags", [[], ["--with-data"]])
-def test_a_rollback_runs_no_former_migration(shop, flags):
+def test_a_rollback_does_not_run_a_previous_migration(shop, flags):
     shop.define(volumes=["data:/data"])
     shop.run(SAMPAN, "1", "up", "-d")
     shop.run(SAMPAN, "unmigrated", "up", "-d", status=1)
@@ -300,7 +300,7 @@ def test_a_rollback_runs_no_former_migration(shop, flags):
     assert shop.ask() == "3"
 
 
-def test_a_rollback_starts_the_others_and_names_who_is_down(shop):
+def test_a_rollback_starts_the_other_services_and_reports_those_that_are_down(shop):
     worker = {"command": ["sh", "-c", "[ $$VERSION = bad ] && exec sleep 300"]}
     worker |= {"depends_on": ["web"], "labels": {"org.sampan.update.monitor": "300ms"}}
     shop.define({"worker": worker}, depends_on={}, labels={})
@@ -311,7 +311,7 @@ def test_a_rollback_starts_the_others_and_names_who_is_down(shop):
     assert shop.engine.read_state("shop-worker-1")["Running"]
 
 
-def test_the_label_counts_for_sampan_compose_too(shop):
+def test_the_label_also_applies_to_sampan_compose(shop):
     shop.run(SAMPAN, "1", "up", "-d")
     with shop.losing_no_request():
         assert "Replaced" in shop.run(SAMPAN, "2", "up", "-d")

@@ -71,7 +71,7 @@ def end_migration(site):
     site.engine.wait_for("site-migrate-1", "exited")
 
 
-def test_no_command_cuts_a_running_migration_short(site):
+def test_no_command_interrupts_a_running_migration(site):
     interrupt_migration(site)
     site.release("3")
     for words in (("up", "-d"), ("rollback",), ("rollback", "--with-data")):
@@ -82,7 +82,7 @@ def test_no_command_cuts_a_running_migration_short(site):
 
 
 @pytest.mark.parametrize("version", ["2", "3"])
-def test_the_next_up_goes_on_with_a_cancelled_deploy(site, version):
+def test_the_next_up_resumes_a_cancelled_deploy(site, version):
     interrupt_migration(site)
     end_migration(site)
     site.engine.restart()
@@ -100,7 +100,7 @@ def test_the_next_up_goes_on_with_a_cancelled_deploy(site, version):
     assert site.read_runs()[-1] == "1"
 
 
-def test_the_old_release_s_up_leaves_the_problem_and_the_way_back(engine, site):
+def test_up_of_the_old_release_keeps_the_problem_and_the_rollback_option(engine, site):
     first = engine.inspect("site-web-1")["Image"]
     interrupt_migration(site)
     end_migration(site)
@@ -114,7 +114,7 @@ def test_the_old_release_s_up_leaves_the_problem_and_the_way_back(engine, site):
 
 
 @pytest.mark.parametrize("then", ["the printed command", "a retry", "a hotfix"])
-def test_all_services_go_back_with_the_data_of_a_half_failed_release(engine, site, then):
+def test_all_services_roll_back_with_the_data_of_a_partially_failed_release(engine, site, then):
     (site.data / "crash-2").touch()
     site.release("2")
     said = site.compose("up", "-d", check=False).stderr
@@ -158,7 +158,7 @@ def test_a_released_client_is_refused_while_a_change_runs(holding, site):
     assert [len(change["Replaced"]) for change in changes] == [3], changes
 
 
-def test_a_rollback_of_the_mended_release_goes_back_before_the_failed_migration(site):
+def test_a_rollback_of_the_fixed_release_returns_to_before_the_failed_migration(site):
     site.release("bad")
     assert site.compose("up", "-d", check=False).returncode == 1
     site.release("2")
@@ -168,7 +168,7 @@ def test_a_rollback_of_the_mended_release_goes_back_before_the_failed_migration(
 
 
 @pytest.mark.parametrize("setting", ["auto", "true"])
-def test_a_failure_says_that_it_has_not_undone_a_pre_start_hook(engine, tmp_path, setting):
+def test_a_failure_reports_that_a_pre_start_hook_was_not_undone(engine, tmp_path, setting):
     more = "pre_start: [{command: [sh, -c, 'echo $$VERSION >>/data/schema']}]"
     site = Writer(engine, tmp_path, update=f"snapshot: {setting}", more=more)
     site.release("crash")
@@ -182,7 +182,7 @@ def test_a_failure_says_that_it_has_not_undone_a_pre_start_hook(engine, tmp_path
         assert read_schema(site) == ["1"]
 
 
-def test_no_deploy_cuts_a_running_hook_short(engine, tmp_path):
+def test_no_deploy_interrupts_a_running_hook(engine, tmp_path):
     more = "pre_start: [{command: [sh, -c, 'while [ -e /data/hold ]; do sleep .1; done']}]"
     site = Writer(engine, tmp_path, more=more)
     (site.data / "hold").touch()
@@ -212,7 +212,7 @@ def test_the_next_daemon_finishes_a_rollback_of_data(holding, site):
     assert "rollback of site" not in list_problems(engine)
 
 
-def test_a_rollback_says_who_does_not_fit_the_returned_data(holding, site):
+def test_a_data_rollback_warns_about_services_that_are_not_rolled_back(holding, site):
     engine, points = holding
     site.release("2")
     site.compose("up", "-d")
@@ -232,7 +232,7 @@ def test_a_rollback_says_who_does_not_fit_the_returned_data(holding, site):
     assert read_schema(site) == FIRST
 
 
-def test_a_rollback_changes_nothing_while_a_former_mounted_file_is_gone(site, tmp_path):
+def test_a_rollback_changes_nothing_while_a_previously_mounted_file_is_missing(site, tmp_path):
     script = tmp_path / "script"
     renamed = script.rename(tmp_path / "renamed")
     file = tmp_path / "compose.yaml"

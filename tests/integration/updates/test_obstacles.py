@@ -30,7 +30,7 @@ def test_a_migration_that_fills_the_disk_names_the_snapshot_to_return_to(engine,
 
 
 @pytest.mark.parametrize("setting", ["auto", "true"])
-def test_without_room_for_a_snapshot_the_update_warns_or_refuses(engine, tmp_path, setting):
+def test_without_space_for_a_snapshot_the_update_warns_or_refuses(engine, tmp_path, setting):
     site = Writer(engine, tmp_path, update=f"snapshot: {setting}")
     (site.data / "large").write_bytes(bytes(20 * MIB))
     SmallDisk(engine.home / "data").leave(15 * MIB)
@@ -45,7 +45,7 @@ def test_without_room_for_a_snapshot_the_update_warns_or_refuses(engine, tmp_pat
 
 
 @pytest.mark.parametrize("setting", ["auto", "true"])
-def test_a_copy_that_fails_halfway_is_no_snapshot(engine, tmp_path, setting):
+def test_a_partial_copy_is_not_kept_as_a_snapshot(engine, tmp_path, setting):
     site = Writer(engine, tmp_path, "./data", update=f"snapshot: {setting}")
     for number in range(2000):
         (site.data / str(number)).touch()
@@ -60,7 +60,7 @@ def test_a_copy_that_fails_halfway_is_no_snapshot(engine, tmp_path, setting):
         assert f"{site.data} may have been changed (it has no snapshot)" in said
 
 
-def test_a_rollback_that_fails_at_the_second_place_puts_the_first_back(tmp_path):
+def test_a_rollback_that_fails_at_the_second_mount_reverts_the_first(tmp_path):
     with running_engine() as engine:
         site = Writer(engine, tmp_path, mounts="'./files:/files'", update="snapshot: true")
         site.release("2")
@@ -78,7 +78,7 @@ def test_a_rollback_that_fails_at_the_second_place_puts_the_first_back(tmp_path)
         assert "2" not in site.read_runs()
 
 
-def test_ports_and_names_go_back_when_the_switch_cannot_be_stored(tmp_path):
+def test_ports_and_names_are_reverted_when_the_cutover_cannot_be_stored(tmp_path):
     with running_engine() as engine:
         site = Site(engine, tmp_path, update="monitor: 4s")
         site.begin()

@@ -90,7 +90,7 @@ def test_a_bind_mount_keeps_the_hosts_writes_until_the_printed_command(engine, t
     eventually(lambda: DATA not in list_problems(engine))
 
 
-def test_an_open_file_of_the_host_keeps_a_bind_mount_from_going_back(engine, tmp_path):
+def test_a_file_open_on_the_host_prevents_reverting_a_bind_mount(engine, tmp_path):
     site = Writer(engine, tmp_path, "./share", update="snapshot: true")
     with (site.data / "log").open("w", buffering=1) as log:
         with site.on_trial():
@@ -103,7 +103,7 @@ def test_an_open_file_of_the_host_keeps_a_bind_mount_from_going_back(engine, tmp
     eventually(lambda: DATA not in list_problems(engine))
 
 
-def test_a_link_that_a_container_can_change_gets_no_snapshot(engine, tmp_path):
+def test_a_symlink_that_a_container_can_change_gets_no_snapshot(engine, tmp_path):
     for name in ("html", "payroll"):
         (tmp_path / name).mkdir()
     (tmp_path / "html/uploads").symlink_to("../payroll")
@@ -113,7 +113,7 @@ def test_a_link_that_a_container_can_change_gets_no_snapshot(engine, tmp_path):
     assert "crash" in site.read_runs()
 
 
-def test_the_projects_own_files_are_never_set_back(engine, tmp_path):
+def test_project_files_are_never_reverted(engine, tmp_path):
     site = Writer(engine, tmp_path, ".", update="snapshot: true")
     with site.on_trial():
         (tmp_path / "notes.md").touch()
@@ -122,7 +122,7 @@ def test_the_projects_own_files_are_never_set_back(engine, tmp_path):
 
 
 @pytest.mark.parametrize("new", ["./data/db", "./link", "."])
-def test_two_versions_never_write_to_overlapping_folders(engine, tmp_path, new):
+def test_two_versions_never_write_to_overlapping_directories(engine, tmp_path, new):
     site = Writer(engine, tmp_path, "./data")
     (tmp_path / "link").symlink_to("data")
     site.file.write_text(site.file.read_text().replace("./data:", f"{new}:"))
@@ -139,7 +139,7 @@ def read_if_there(path):
     return path.read_text().split() if path.exists() else []
 
 
-def test_a_dry_run_has_a_line_for_each_pause_and_each_place(engine, tmp_path):
+def test_a_dry_run_lists_each_downtime_and_each_volume_or_bind_mount(engine, tmp_path):
     site = Writer(engine, tmp_path, mounts="'./files:/files'")
     text = site.file.read_text().replace("image: app", "image: unpulled\n    networks: [new]")
     site.file.write_text(text + "networks: {new: {}}\n")
@@ -151,7 +151,7 @@ def test_a_dry_run_has_a_line_for_each_pause_and_each_place(engine, tmp_path):
     ]
 
 
-def test_undo_brings_back_no_half_of_an_update(engine, tmp_path):
+def test_undo_restores_neither_the_old_nor_the_new_container_of_an_update(engine, tmp_path):
     site = Writer(engine, tmp_path, mounts="/anonymous", update="share-volumes: true")
     engine.sampan("exec", "site-web-1", "touch", "/anonymous/kept")
     with site.hold() as client:
@@ -165,7 +165,7 @@ def test_undo_brings_back_no_half_of_an_update(engine, tmp_path):
     engine.sampan("exec", "site-web-1", "ls", "/anonymous/kept")
 
 
-def test_a_prune_spares_the_service_that_stands_still_for_its_update(engine, tmp_path):
+def test_prune_skips_a_service_that_is_stopped_for_its_update(engine, tmp_path):
     site = Writer(engine, tmp_path)
     with site.on_trial():
         engine.docker("container", "prune", "-f")
@@ -185,7 +185,7 @@ def test_no_rollback_replaces_a_volume_under_a_writer(engine, tmp_path, mount):
     assert "volume pgv is in use by running containers: database" in refused.stderr
 
 
-def test_a_version_that_never_ran_has_nothing_set_back(engine, tmp_path):
+def test_no_data_is_reverted_for_a_version_that_never_ran(engine, tmp_path):
     site = Writer(engine, tmp_path, "./share", update="snapshot: true")
     site.file.write_text(site.file.read_text().replace("sh /script", "/missing"))
     written = []
@@ -208,7 +208,7 @@ def test_the_trash_replaces_no_volume_under_a_writer(engine):
     assert "volume files is in use by running containers: agent" in refused.stderr
 
 
-def test_a_rollback_stops_nothing_once_a_link_has_taken_a_folders_place(engine, tmp_path):
+def test_a_rollback_stops_nothing_once_a_symlink_has_replaced_a_directory(engine, tmp_path):
     site = Writer(engine, tmp_path, "./data/db", update="snapshot: true")
     site.release("2")
     site.compose("up", "-d")
@@ -220,7 +220,7 @@ def test_a_rollback_stops_nothing_once_a_link_has_taken_a_folders_place(engine, 
     assert not list((tmp_path / "victim").iterdir())
 
 
-def test_the_damage_of_two_bad_releases_outlasts_down_and_goes_with_one_command(engine, tmp_path):
+def test_damage_from_two_bad_releases_survives_down_and_one_command_reverts_it(engine, tmp_path):
     site = Writer(engine, tmp_path, "./share")
     engine.sampan("tag", "app", "app:first")
     site.fail()
@@ -239,7 +239,9 @@ def test_the_damage_of_two_bad_releases_outlasts_down_and_goes_with_one_command(
 
 
 @pytest.mark.parametrize("setting", ["auto", "true"])
-def test_a_failure_after_a_migration_says_that_this_is_not_undone(engine, tmp_path, setting):
+def test_a_failure_after_a_migration_reports_that_the_migration_is_not_undone(
+    engine, tmp_path, setting
+):
     more = """depends_on: {migrate: {condition: service_completed_successfully}}
   migrate: {image: app, command: [sh, -c, 'echo $$VERSION >>/d/schema'], volumes: ['data:/d']}"""
     site = Writer(engine, tmp_path, update=f"snapshot: {setting}", more=more)
@@ -254,7 +256,7 @@ def test_a_failure_after_a_migration_says_that_this_is_not_undone(engine, tmp_pa
         eventually(lambda: DATA not in list_problems(engine))
 
 
-def test_a_snapshot_that_waits_for_an_update_lets_it_set_its_data_back(engine, tmp_path):
+def test_a_snapshot_waiting_for_an_update_does_not_block_its_data_revert(engine, tmp_path):
     site = Writer(engine, tmp_path)
     with closing(engine.http()) as connection:
         with site.on_trial():

@@ -112,7 +112,9 @@ def test_rollback_with_data_undoes_an_automatic_migration(engine, registry, tmp_
     assert [line for line in shop.read_log() if "two" in line] == []
 
 
-def test_rollback_with_data_after_a_plain_one_returns_only_the_data(engine, registry, tmp_path):
+def test_rollback_with_data_after_a_plain_rollback_restores_only_the_data(
+    engine, registry, tmp_path
+):
     shop = Shop(engine, registry, tmp_path, "latest", "digest", snapshot="true")
     shop.release("latest", "two")
     shop.await_status("up to date", "worker two mine")
@@ -153,7 +155,7 @@ def test_a_second_rollback_lifts_the_ban_and_up_keeps_that_release(engine, regis
     assert "two" in engine.docker("exec", "p-web-1", "cat", "/main").stdout
 
 
-def test_a_later_up_keeps_the_newer_tag_or_says_that_it_goes_back(engine, registry, tmp_path):
+def test_a_later_up_keeps_the_newer_tag_or_reports_the_downgrade(engine, registry, tmp_path):
     shop = Shop(engine, registry, tmp_path, "1.0.0", "minor")
     shop.release("1.1.0", "two")
     shop.await_status("up to date", "worker two mine")
@@ -190,7 +192,7 @@ def test_a_migration_that_fails_leaves_the_old_version_and_a_kill_repeats_none(
     assert shop.read_log()[4:] == ["migrate slow mine", "web slow mine", "worker slow mine"]
 
 
-def test_a_lone_container_goes_back_and_a_stop_bans_nothing(engine, registry):
+def test_a_standalone_container_rolls_back_and_a_stop_bans_nothing(engine, registry):
     def await_main(word):
         eventually(
             lambda: word in engine.docker("exec", "lone", "cat", "/main", check=False).stdout
@@ -232,7 +234,9 @@ def test_a_lone_container_goes_back_and_a_stop_bans_nothing(engine, registry):
         assert list_updates(other)["lone"]["Status"].endswith("it was rolled back")
 
 
-def test_a_tag_without_our_platform_is_passed_over_and_a_dead_rule_is_named(engine, registry):
+def test_a_tag_without_our_platform_is_skipped_and_an_unmatchable_rule_is_reported(
+    engine, registry
+):
     run(engine, "db", registry.release("db:16.4-bookworm", "one"), update="patch")
     image = registry.release("arch:1.0.0", "one")
     registry.release("arch:1.0.1", "ours")
@@ -276,7 +280,7 @@ def test_two_versions_of_replicas_never_write_to_one_volume(engine, registry, tm
     assert written == sorted(written)
 
 
-def test_a_rollback_names_the_guard_that_it_takes_back(engine, tmp_path):
+def test_a_rollback_reports_the_access_restriction_that_it_reverts(engine, tmp_path):
     for level in ("restart", "discover"):
         proxy = {
             "image": BUSYBOX,
@@ -292,7 +296,9 @@ def test_a_rollback_names_the_guard_that_it_takes_back(engine, tmp_path):
     assert "p-proxy-1 loses an access restriction: its socket" in planned.stderr
 
 
-def test_an_owner_and_the_sharer_of_its_processes_are_one_change(engine, registry, tmp_path):
+def test_containers_that_share_a_pid_namespace_are_updated_in_one_change(
+    engine, registry, tmp_path
+):
     labels = {"org.sampan.update": "digest", "org.sampan.update.monitor": "0s"}
     app = {"image": registry.release("pair:latest", "one"), "command": "sh /main", "labels": labels}
     app |= {"stop_signal": "KILL", "network_mode": "none"}

@@ -50,7 +50,7 @@ def send(engine, path, body=b""):
 
 
 @pytest.mark.parametrize("point", ["planned", "created", "committing", "switched"])
-def test_a_start_during_the_update_of_a_stopped_container_holds(engine, points, point):
+def test_a_start_during_the_update_of_a_stopped_container_takes_effect(engine, points, point):
     with points.hold(StoppingPoint(point)) as hold, send(engine, REPLACE, BODY) as replacing:
         eventually(hold.is_reached)
         with send(engine, START) as starting:
@@ -67,7 +67,7 @@ def test_an_update_during_the_start_of_its_container_leaves_it_running(engine, p
 
 
 @pytest.mark.parametrize("verb", ["stop", "kill", "kill?signal=TERM"])
-def test_a_stop_holds_that_comes_before_the_successor(engine, points, verb):
+def test_a_stop_before_the_successor_is_created_takes_effect(engine, points, verb):
     waits = CONFIG | {"Cmd": ["sh", "-c", "trap exit TERM; sleep 600 & wait"]}
     stop_first = CONFIG["Labels"] | {"org.sampan.update.order": "stop-first"}
     slow = stop_first | {"org.sampan.update.monitor": "1m"}
@@ -110,7 +110,7 @@ def test_a_change_stays_on_record_while_another_one_of_its_project_begins(engine
     assert not any(change.get("Failed") for change in changes)
 
 
-def test_a_replacement_that_compose_gave_up_stays_out_of_the_trash(engine):
+def test_a_replacement_that_compose_abandoned_does_not_go_to_the_trash(engine):
     config = CONFIG | {"Labels": {"com.docker.compose.replace": "web-1"}}
     for name in ("site-web-1", "0123456789ab_site-web-1"):
         engine.call("POST", f"/containers/create?name={name}", config)
@@ -119,7 +119,7 @@ def test_a_replacement_that_compose_gave_up_stays_out_of_the_trash(engine):
 
 
 @pytest.mark.parametrize("point", ["planned", "committing"])
-def test_a_second_client_takes_no_update_out_of_its_change(engine, points, point):
+def test_a_second_client_does_not_detach_an_update_from_its_change(engine, points, point):
     history = "/sampan/projects/twice/history"
     config = CONFIG | {"Labels": CONFIG["Labels"] | {"com.docker.compose.project": "twice"}}
     engine.call("POST", "/containers/create?name=db", config)

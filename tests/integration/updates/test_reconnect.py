@@ -31,7 +31,7 @@ def await_namespace(engine, sharer, owner, kind="net"):
     eventually(lambda: read(sharer) == wanted)
 
 
-def test_a_chain_follows_a_restart_and_stopped_sharers_stay_stopped(engine):
+def test_a_sidecar_chain_follows_a_restart_and_stopped_sidecars_remain_stopped(engine):
     run(engine, "vpn")
     for name, owner in (("app", "vpn"), ("last", "app"), ("off", "vpn")):
         run(engine, name, "--network", f"container:{owner}")
@@ -42,7 +42,7 @@ def test_a_chain_follows_a_restart_and_stopped_sharers_stay_stopped(engine):
     assert inspect(engine, "off", "{{.State.Status}}") == "exited"
 
 
-def test_sharers_follow_a_namesake_across_a_killed_daemon(engine):
+def test_sidecars_follow_a_same_named_container_across_a_killed_daemon(engine):
     run(engine, "vpn")
     run(engine, "app", "--network", "container:vpn")
     engine.sampan("create", "--name", "later", "--network", "container:vpn", *IDLE)
@@ -56,7 +56,7 @@ def test_sharers_follow_a_namesake_across_a_killed_daemon(engine):
     await_namespace(engine, "later", "vpn")
 
 
-def test_a_sharer_follows_its_service_only_when_the_owner_is_removed(engine):
+def test_a_sidecar_follows_its_service_only_when_the_namespace_owner_is_removed(engine):
     first = run(engine, "one", *SERVICE)
     run(engine, "app", "--network", "container:one")
     run(engine, "oneoff", *SERVICE, "-l", "com.docker.compose.oneoff=True")
@@ -80,7 +80,7 @@ def test_a_stop_during_the_reconnection_wins(engine):
     assert inspect(engine, "app", "{{.State.Status}}") == "exited"
 
 
-def test_sharers_of_processes_and_ipc_follow_a_replacement(engine):
+def test_sidecars_that_share_pid_and_ipc_namespaces_follow_a_replacement(engine):
     run(engine, "one", *SERVICE, "--ipc", "shareable")
     for kind in ("pid", "ipc"):
         run(engine, kind, f"--{kind}", "container:one", "--restart", "always")

@@ -247,7 +247,7 @@ def test_an_atomic_deploy_rolls_back_and_that_is_never_reversed(shop):
     assert shop.read_versions() == "1 1 1"
 
 
-def test_an_atomic_deploy_stays_after_a_stop_first_switch_until_down(shop):
+def test_an_atomic_deploy_is_retained_after_a_stop_first_cutover_until_down(shop):
     shop.services["api"]["volumes"].append("/state")
     shop.up(1)
     assert "not rolled back automatically: the new version of api" in shop.fail(
@@ -271,7 +271,7 @@ def test_ctrl_c_ends_the_current_step_and_rolls_an_atomic_deploy_back(shop):
 
 
 @pytest.mark.parametrize("command", ["stop", "down"])
-def test_stop_and_down_end_a_hung_deploy_without_a_rollback(shop, command):
+def test_stop_and_down_cancel_a_hung_deploy_without_a_rollback(shop, command):
     shop.up(1)
     with shop.held_in_web("up", "-d", "--atomic", version=2) as (client, _):
         shop.run(command)
@@ -371,7 +371,7 @@ def test_an_atomic_deploy_starts_no_recreated_service_after_a_failure(shop):
     assert shop.read_versions() == "1 1 1"
 
 
-def test_a_deploy_says_when_the_old_sidecar_does_not_come_back(shop):
+def test_a_deploy_reports_when_the_old_sidecar_fails_to_restart(shop):
     side = shop.define("side", network_mode="service:web", restart="always")
     shop.services = {"web": shop.define("web"), "side": side}
     shop.up(1)

@@ -84,7 +84,7 @@ def test_a_successor_is_hidden_until_it_takes_over(make_site):
     assert site.count_containers() == 2
 
 
-def test_a_writable_volume_means_stop_first_and_a_failure_brings_the_old_one_back(make_site):
+def test_a_writable_volume_means_stop_first_and_a_failure_restores_the_old_version(make_site):
     site = make_site(more="healthcheck: {test: '/bin/wget -qO- 127.0.0.1'}")
     site.file.write_text(site.file.read_text().replace("volumes: [", "volumes: [/data, ", 1))
     site.begin()
@@ -226,7 +226,7 @@ def test_a_first_start_of_a_broken_image_fails(make_site):
     site.compose("up", "-d", "--rolling")
 
 
-def test_a_slow_client_gets_the_end_of_an_answer_that_its_server_has_closed(make_site):
+def test_a_slow_client_gets_the_whole_response_after_the_server_has_closed(make_site):
     site = make_site()
     serve = "head -c 300000 /dev/zero >/big; exec httpd -f"
     ports = f"ports: ['127.0.0.1::80'], stop_signal: KILL, command: [sh, -c, '{serve}']"
@@ -245,7 +245,7 @@ def test_a_slow_client_gets_the_end_of_an_answer_that_its_server_has_closed(make
             assert client.wait(60) == 0
 
 
-def test_a_session_keeps_its_time_and_its_server_gets_no_signal(make_site):
+def test_an_open_session_gets_its_drain_time_and_its_server_gets_no_signal(make_site):
     site = make_site(update="monitor: 200ms, drain: 1h", more="stop_signal: KILL")
     port, _ = site.begin()
     site.release("2")
@@ -260,7 +260,7 @@ def test_a_session_keeps_its_time_and_its_server_gets_no_signal(make_site):
         assert client.wait(60) == 0
 
 
-def test_down_takes_a_draining_container_along(make_site):
+def test_down_also_removes_a_draining_container(make_site):
     site = make_site()
     with closing(connect(site.begin()[0])) as kept:
         assert fetch(kept) == b"1"

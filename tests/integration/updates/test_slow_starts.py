@@ -124,7 +124,7 @@ def test_a_first_start_reports_on_a_container_that_keeps_crashing(blog):
     assert re.search(waiting, output)
 
 
-def test_a_database_outside_of_depends_on_is_named_before_the_update_and_by_the_rollback(blog):
+def test_a_database_outside_depends_on_is_reported_before_update_and_by_rollback(blog):
     keys = {"depends_on": [], "volumes": ["files:/files"], "update": {"snapshot": "true"}}
     blog.deploy("one", **keys)
     warning, _, _ = blog.deploy("two", **keys).partition("Replacing")

@@ -77,7 +77,9 @@ def run_lone(engine, name, image, *more, monitor="300ms"):
     engine.docker("run", "-d", "--name", name, *flags, image, "sh", "/main")
 
 
-def test_a_mixed_project_stays_a_problem_until_its_command_is_run(engine, registry, tmp_path):
+def test_a_partial_release_remains_a_problem_until_the_suggested_command_is_run(
+    engine, registry, tmp_path
+):
     start_shop(engine, registry, tmp_path)
     registry.release("shop:1.2.0", "two", MAIN.format("two", "web"))
     problem = eventually(lambda: find_problem(engine, "release of"), 60)
@@ -94,7 +96,7 @@ def test_a_mixed_project_stays_a_problem_until_its_command_is_run(engine, regist
     eventually(lambda: not find_problem(engine, "release of"))
 
 
-def test_a_failed_migration_stays_a_problem_until_a_release_is_whole(engine, registry, tmp_path):
+def test_a_failed_migration_remains_a_problem_until_a_release_completes(engine, registry, tmp_path):
     start_shop(engine, registry, tmp_path)
     registry.release("shop:1.2.0", "two", MAIN.format("two", "migrate"))
     problem = eventually(lambda: find_problem(engine, "release of"), 60)
@@ -116,7 +118,7 @@ def test_a_registry_that_denies_access_is_a_problem_while_it_does(engine, regist
     eventually(lambda: not find_problem(engine, "automatic update of denied"))
 
 
-def test_a_container_that_is_paused_in_its_update_holds_up_no_other(engine, registry):
+def test_a_container_paused_during_its_update_blocks_no_other_update(engine, registry):
     run_lone(engine, "slow", registry.release("slow:latest", "one"), monitor="1h")
     run_lone(engine, "other", registry.release("other:latest", "one"))
     successor = engine.inspect("slow")["Id"][:12] + "_slow"
@@ -127,7 +129,7 @@ def test_a_container_that_is_paused_in_its_update_holds_up_no_other(engine, regi
     eventually(lambda: read_word(engine, "other") == "two")
 
 
-def test_a_rollback_with_data_after_a_plain_one_stays_with_the_old_version(engine, registry):
+def test_a_data_rollback_after_a_plain_rollback_keeps_the_old_version(engine, registry):
     run_lone(engine, "app", registry.release("app:latest", "one"), "-v", "/data")
     registry.release("app:latest", "two", "touch /data/migrated; exec sleep 600")
     eventually(lambda: read_word(engine, "app") == "two")
@@ -141,7 +143,7 @@ def test_a_rollback_with_data_after_a_plain_one_stays_with_the_old_version(engin
     assert list_updates(engine)["app"]["Status"].endswith("it was rolled back")
 
 
-def test_the_way_back_and_the_bans_follow_a_rename(engine, registry):
+def test_rollback_history_and_bans_follow_a_rename(engine, registry):
     image = registry.release("wiki:latest", "one")
     run_lone(engine, "web", image, monitor="3s")
     registry.release("wiki:latest", "two")

@@ -34,7 +34,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("preset", "name", "others", "argument"), CASES)
-def test_a_password_is_passed_on_unseen(tmp_path, preset, name, others, argument):
+def test_a_password_is_passed_without_being_exposed(tmp_path, preset, name, others, argument):
     for program in ("mariadb-dump", "pg_dumpall", "mongodump"):
         write_script(tmp_path / program, TOLD)
     (tmp_path / "secret").write_text(f"{SECRET}\n")
@@ -85,7 +85,7 @@ def test_sigpipe_before_a_last_program_that_succeeds_is_no_failure(shell, label,
         ("echo a 2>&1 && (exit 3)", 3),
     ],
 )
-def test_a_writer_that_stays_in_the_background_fails_the_dump(shell, label, status):
+def test_a_writer_that_keeps_running_in_the_background_fails_the_dump(shell, label, status):
     words = [*shell.split(), "-c", render_command(label)]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     with subprocess.Popen(words, **pipes, start_new_session=True) as dump:
@@ -97,12 +97,12 @@ def test_a_writer_that_stays_in_the_background_fails_the_dump(shell, label, stat
 
 
 @pytest.mark.parametrize(("labels", "dumped"), [({}, ["db"]), ({BACKUP: "false"}, [])])
-def test_a_passing_container_is_dumped_unless_it_is_left_out(labels, dumped):
+def test_an_ephemeral_container_is_dumped_unless_it_is_excluded(labels, dumped):
     user = DataUser("db", {BACKUP_DUMP: "postgres", **labels}, [], is_passing=True, is_running=True)
     assert list(plan_ephemeral_dumps([user])) == dumped
 
 
-def test_a_dump_that_begins_after_its_limit_is_ended(tmp_path):
+def test_a_dump_that_starts_after_its_timeout_is_terminated(tmp_path):
     client = Mock()
     aborted = threading.Event()
     client.post.return_value = {"Id": "late"}

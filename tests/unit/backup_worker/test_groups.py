@@ -43,7 +43,7 @@ def test_projects_and_writers_of_a_tree_form_one_group_but_not_its_readers(tmp_p
     }
 
 
-def test_the_test_starts_no_copy_that_could_touch_the_machine(tmp_path):
+def test_the_restore_test_starts_no_copy_that_could_affect_the_host(tmp_path):
     def explain(source, **host):
         request = CreateRequest(HostConfig=HostSettings(**host))
         mounts = [ResolvedMount(Type="bind", Source=source)]

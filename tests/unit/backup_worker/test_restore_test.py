@@ -29,7 +29,7 @@ def list_excused(containers, failures, unstarted=()):
     return sorted(find_inconclusive({old.Name: old for old in containers}, failures, unstarted))
 
 
-def test_the_lack_of_a_neighbour_excuses_only_those_that_need_it():
+def test_a_missing_peer_container_exempts_only_its_dependents():
     containers = [
         define("panel", "db:service_started"),
         define("db", Env=["POSTGRES_DB=panel"]),
@@ -43,7 +43,7 @@ def test_the_lack_of_a_neighbour_excuses_only_those_that_need_it():
     assert list_excused(containers, failures, ["panel"]) == ["app", "proxy", "worker"]
 
 
-def test_a_need_of_the_outside_excuses_no_database():
+def test_needing_external_access_does_not_exempt_a_database():
     def check(command):
         return HealthConfig(Test=["CMD-SHELL", command])
 
@@ -66,7 +66,7 @@ def test_copies_need_as_much_memory_as_their_originals(key):
         check_memory(client, [define("large")])
 
 
-def test_a_manager_names_the_nodes_whose_volumes_it_lacks():
+def test_a_manager_reports_the_nodes_whose_volumes_it_does_not_have():
     nodes = [{"ID": name, "Description": {"Hostname": f"host-{name}"}} for name in "abc"]
     answers = {"/info": {"Swarm": {"ControlAvailable": True, "NodeID": "a"}}, "/nodes": nodes}
     gaps = list_swarm_omissions(Mock(get=answers.get), [])

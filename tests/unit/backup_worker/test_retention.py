@@ -33,25 +33,25 @@ def test_each_period_keeps_its_last_backup():
     assert keep("last=1, Daily=3,weekly=2,monthly=3", *nights) == [30, 58, 67, 68, 69]
 
 
-def test_a_backup_stays_until_a_newer_one_has_all_that_it_has():
+def test_a_backup_is_retained_until_a_newer_one_covers_all_its_data():
     lacks = ["", "", "a", "a", "ab", "ab", "ab"]
     nights = [make_backup(day, day, lack) for day, lack in enumerate(lacks)]
     assert keep("last=1", *nights) == [1, 3, 6]
     assert keep("last=1", *nights, make_backup(7, 7)) == [7]
 
 
-def test_a_backup_from_a_wrong_clock_does_not_stay_the_last():
+def test_a_backup_dated_by_a_wrong_clock_does_not_remain_the_latest():
     assert keep("last=2", make_backup(1, 30), make_backup(2, 1), make_backup(3, 2)) == [2, 3]
 
 
-def test_parts_that_no_backup_names_are_removed():
+def test_unreferenced_parts_are_removed():
     parts = [
         ResticSnapshot(name, name, "", "engine", ["sampan=files"]) for name in ("image", "rest")
     ]
     assert list_expired([*parts, make_backup(1, 1)], "last=1") == parts[1:]
 
 
-def test_a_path_leaves_the_one_list_for_the_other():
+def test_a_path_moves_between_the_include_and_exclude_lists():
     stored = BackupSettings(include=["/a"], exclude=["/b", "cache"])
     merged = merge_settings(stored, {"include": ["/b", "cache"], "exclude": ["/a"]})
     assert (merged.include, merged.exclude) == (["/b"], ["/a"])
@@ -60,12 +60,12 @@ def test_a_path_leaves_the_one_list_for_the_other():
             merge_settings(stored, {"include": [path]})
 
 
-def test_a_refused_removal_points_to_keeping_all():
+def test_a_refused_removal_suggests_keeping_all_backups():
     assert "--keep all" in ResticFailed("forget", "server response: 403 Forbidden (403)").message
     assert "--keep all" not in ResticFailed("forget", "snapshot 403f21ab is damaged").message
 
 
-def test_rewritten_snapshots_stay_while_a_backup_misses_a_part():
+def test_rewritten_snapshots_are_retained_while_a_backup_is_missing_a_part():
     rewritten = ResticSnapshot("third", "second", "", "engine", ["sampan=files"], original="second")
     old = make_backup(1, 1)
     old.lost_parts = frozenset({"first"})

@@ -26,7 +26,7 @@ def test_a_locked_manager_names_its_missing_or_old_snapshot():
     )
 
 
-def test_a_worker_lacks_nothing():
+def test_a_worker_reports_nothing_missing():
     assert list_swarm_omissions(make_client("active"), []) == []
 
 

@@ -99,11 +99,11 @@ def copy(root, tmp_path):
         (["dir", "a.txt"], "/d", ["d", "d/a.txt", "d/c", "d/link", "d/sub"]),
     ],
 )
-def test_where_things_go(copy, sources, destination, added):
+def test_destination_paths(copy, sources, destination, added):
     assert copy(sources, destination) == added
 
 
-def test_links_in_directories_stay_links_and_named_ones_are_followed(root, copy):
+def test_symlinks_in_directories_are_preserved_and_symlink_sources_are_followed(root, copy):
     copy(["dir"], "/d")
     assert (root / "d" / "link").readlink() == Path("../a.txt")
     copy(["to-a"], "/x")
@@ -111,7 +111,7 @@ def test_links_in_directories_stay_links_and_named_ones_are_followed(root, copy)
     assert not (root / "x").is_symlink()
 
 
-def test_a_link_is_written_through_when_it_is_named_and_replaced_when_in_the_way(root, copy):
+def test_a_symlink_is_followed_as_the_destination_and_replaced_on_a_conflict(root, copy):
     (root / "old").write_text("old")
     for name in ("named", "a.txt"):
         (root / name).symlink_to("old")
@@ -142,7 +142,7 @@ def test_a_new_destination_has_usual_permissions_whatever_the_source_has(root, c
     assert stat.S_IMODE((root / "e").stat().st_mode) == 0o700
 
 
-def test_hard_links_stay_what_they_are(root, tmp_path, copy):
+def test_hard_links_are_preserved(root, tmp_path, copy):
     members = [member("d/f", b"x"), member("d/g", kind=tarfile.LNKTYPE, link="d/f")]
     members += [member("d/empty"), member("d/h", b"x")]
     copy(["d"], "/d", members)
@@ -189,7 +189,7 @@ def victim(tmp_path):
 
 @pytest.mark.parametrize("choose", [select, select_with_parents])
 @pytest.mark.parametrize("way", ["absolute", "dots", "chain"])
-def test_a_link_out_of_the_context_shows_nothing_of_the_host(root, copy, victim, way, choose):
+def test_a_symlink_out_of_the_context_exposes_no_host_files(root, copy, victim, way, choose):
     members = {
         "absolute": [symlink("out", str(victim))],
         "dots": [symlink("out", "../" * 20 + str(victim)[1:])],
@@ -205,14 +205,14 @@ def test_a_link_out_of_the_context_shows_nothing_of_the_host(root, copy, victim,
                 find_source(tree, path)
 
 
-def test_a_link_in_the_image_leads_to_a_place_in_the_image(root, copy, victim):
+def test_a_symlink_in_the_image_resolves_inside_the_image(root, copy, victim):
     (root / "out").symlink_to(victim)
     copy(["a.txt"], "/out/f")
     assert (victim / "f").read_text() == "host"
     assert (root / str(victim)[1:] / "f").read_text() == "a"
 
 
-def test_a_link_among_the_copied_files_is_not_written_through(copy, victim):
+def test_a_symlink_among_the_copied_files_is_not_written_through(copy, victim):
     """A context may hold a link and a member below it."""
     members = [symlink("d/l", str(victim)), member("d/l/f", b"planted")]
     with pytest.raises(SampanError):
@@ -221,7 +221,7 @@ def test_a_link_among_the_copied_files_is_not_written_through(copy, victim):
 
 
 @pytest.mark.parametrize("name", ["../f", "a/../../f", "/../f", "a/.."])
-def test_member_names_that_climb(root, tmp_path, copy, name):
+def test_path_traversal_in_member_names(root, tmp_path, copy, name):
     with suppress(SampanError):
         copy(["."], "/x/", [member(name, b"x")])
     assert not (tmp_path / "f").exists()

@@ -13,6 +13,6 @@ def test_seconds_become_nanoseconds():
 
 
 @pytest.mark.parametrize("text", ["soon", "-1", "1.5", "9" * 30, "٣"])
-def test_what_is_no_time(text):
+def test_an_invalid_epoch_is_refused(text):
     with pytest.raises(BadEpoch):
         parse_epoch_ns({"SOURCE_DATE_EPOCH": text})

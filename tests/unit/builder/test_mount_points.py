@@ -22,7 +22,7 @@ def names(folder):
 
 
 @pytest.mark.parametrize("is_directory", [True, False])
-def test_empty_ones_are_removed(upper, is_directory):
+def test_empty_mount_points_are_removed(upper, is_directory):
     made = _make_stub(upper, "/have/a/b", is_directory=is_directory)
     assert made == ["have/a", "have/a/b"]
     assert (upper / "have/a/b").is_dir() is is_directory
@@ -30,7 +30,7 @@ def test_empty_ones_are_removed(upper, is_directory):
     assert names(upper) == ["have"]
 
 
-def test_what_a_step_put_there_stays(upper):
+def test_files_that_a_step_wrote_are_retained(upper):
     made = _make_stub(upper, "/a/b", is_directory=True)
     made += _make_stub(upper, "/f", is_directory=False)
     (upper / "a" / "own").write_text("x")
@@ -39,7 +39,7 @@ def test_what_a_step_put_there_stays(upper):
     assert names(upper) == ["a", "a/own", "f", "have"]
 
 
-def test_a_link_in_place_of_a_folder_is_not_followed(upper, tmp_path):
+def test_a_symlink_that_replaces_a_directory_is_not_followed(upper, tmp_path):
     """CVE-2024-23652: the cleaning of mount points removed files of the host."""
     victim = tmp_path / "victim"
     (victim / "b").mkdir(parents=True)
@@ -53,7 +53,7 @@ def test_a_link_in_place_of_a_folder_is_not_followed(upper, tmp_path):
     assert (upper / "a").is_symlink()
 
 
-def test_a_mount_point_behind_a_link_is_made_inside(upper, tmp_path):
+def test_a_mount_point_behind_a_symlink_is_created_inside_the_root(upper, tmp_path):
     victim = tmp_path / "victim"
     victim.mkdir()
     (upper / "way").symlink_to(victim)
@@ -63,7 +63,7 @@ def test_a_mount_point_behind_a_link_is_made_inside(upper, tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["fifo", "device", "link to the host", "missing"])
-def test_what_can_not_be_the_source_of_a_mount(tmp_path, kind):
+def test_invalid_mount_sources_are_refused(tmp_path, kind):
     root = tmp_path / "root"
     root.mkdir()
     if kind == "fifo":

@@ -11,7 +11,7 @@ def test_names_match_in_every_spelling():
     assert sources.find("alpine:3") is None
 
 
-def test_names_that_are_no_image_names_match_as_they_are():
+def test_names_that_are_not_image_references_match_literally():
     meaning = ContextImage("other")
     assert NamedSources({"a b": meaning}).find("A b") is meaning
     assert NamedSources({}).find("a") is None

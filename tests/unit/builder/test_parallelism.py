@@ -22,11 +22,11 @@ async def count_most(slots):
     return most
 
 
-def test_the_bound_holds_and_is_used():
+def test_the_parallelism_limit_is_reached_but_not_exceeded():
     assert asyncio.run(count_most(StepSlots(3))) == 3
 
 
-async def test_a_program_that_never_ends_gives_up_its_slot_once():
+async def test_a_process_that_never_exits_releases_its_slot_once():
     slots = StepSlots(1, hold_s=0)
     async with slots.acquire(), slots.acquire():
         pass

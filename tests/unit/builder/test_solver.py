@@ -82,7 +82,7 @@ async def test_solves_inputs_first_and_each_once():
     assert base.op.runs == 1
 
 
-async def test_second_build_uses_the_cache_and_says_so():
+async def test_a_second_build_uses_the_cache_and_reports_it():
     cache = FakeCache()
     vertex = Vertex(FakeOp("a"), label=progress.StepStarted(1, 1, "A"))
     for told in (progress.CacheMissed((NEVER,)), progress.CacheUsed()):
@@ -98,7 +98,7 @@ async def test_without_cache_everything_is_made_and_recorded():
     assert list(cache.known.values()) == [Made("made:a")]
 
 
-async def test_failure_keeps_what_was_made_before_but_for_ops_without_key():
+async def test_a_failure_keeps_earlier_results_except_for_ops_without_a_cache_key():
     cache = FakeCache()
     below = (Vertex(FakeOp("good")), Vertex(FakeOp("source", cached=False)))
     with pytest.raises(ValueError, match="x"):
@@ -106,7 +106,7 @@ async def test_failure_keeps_what_was_made_before_but_for_ops_without_key():
     assert list(cache.known.values()) == [Made("made:good")]
 
 
-async def test_one_stage_can_be_made_anew():
+async def test_one_stage_can_be_rebuilt():
     cache = FakeCache()
     vertex = Vertex(FakeOp("a"))
     events = Events()
@@ -116,7 +116,7 @@ async def test_one_stage_can_be_made_anew():
     assert progress.CacheMissed((progress.Reason(progress.Changed.NO_CACHE),)) in events
 
 
-async def test_side_by_side_solvers_of_one_vertex_share_the_work():
+async def test_concurrent_solvers_of_one_vertex_share_the_work():
     op = FakeOp("shared")
     vertex = Vertex(op)
     solver = Solver(FakeCache(), use_cache=True)
@@ -130,7 +130,7 @@ class TalkingOp(FakeOp):
         return await super().run(inputs, emit)
 
 
-async def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it():
+async def test_an_early_input_is_solved_once_and_reported_within_the_step_that_needs_it():
     op = TalkingOp("source", cached=False)
     source = Vertex(op, shows_result=False)
     step = Vertex(
@@ -146,7 +146,7 @@ async def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it
     assert events.index(progress.StepStarted(1, 1, "COPY")) < told
 
 
-async def test_early_failure_is_told_to_who_asks():
+async def test_an_early_failure_is_reported_to_the_requester():
     source = Vertex(FakeOp("source", failure=ValueError("gone")))
     solver = Solver(FakeCache(), use_cache=True)
     await solver.solve_early(source)
@@ -169,7 +169,7 @@ class LinkedOp(FakeOp):
 
 
 @pytest.mark.parametrize("gone", [False, True])
-async def test_a_layer_that_was_made_on_another_base_is_put_on_this_one(gone):
+async def test_a_layer_built_on_another_base_is_rebased(gone):
     cache = FakeCache()
     op = LinkedOp("copy")
 

@@ -29,7 +29,7 @@ def test_layers_are_merged(tmp_path, into, layers, merged):
     assert read_layer(into) == merged
 
 
-def test_attributes_of_folders_are_the_uppermost_ones(tmp_path, into):
+def test_directory_attributes_come_from_the_top_layer(tmp_path, into):
     lower, upper = (write_layer(tmp_path / name, {f"d/{name}": "1"}) for name in "lu")
     (upper / "d").chmod(0o711)
     os.chown(upper / "d", 5, 6)

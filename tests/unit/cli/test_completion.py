@@ -125,12 +125,12 @@ def test_descriptions_follow_a_tab(engine, sampan):
     assert sampan("__complete", "stop", "").out == "web\tnginx, Up 1 hour\n:none\n"
 
 
-def test_engine_named_on_the_line_is_asked(words, engine):
+def test_the_engine_given_on_the_command_line_is_queried(words, engine):
     assert words("-H unix:///nosuch.sock rm ") == [":none"]
     assert words(f"-H {engine.address} rm w") == ["web", ":none"]
 
 
-def test_services_come_from_the_project_that_the_line_names(words, write):
+def test_services_come_from_the_project_given_on_the_command_line(words, write):
     text = "services: {web: {image: a}, worker: {image: b, profiles: [more]}, db: {image: c}}"
     write("compose.yaml", text)
     assert words("compose logs ") == ["db", "web", "worker", ":none"]

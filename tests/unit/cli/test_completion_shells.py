@@ -72,7 +72,7 @@ def in_bash(line, variables):
         ("sampan nosuch ", []),
     ],
 )
-def test_bash_offers_words_cut_as_bash_cuts_them(line, expected, variables):
+def test_bash_candidates_follow_bash_word_splitting(line, expected, variables):
     assert in_bash(line, variables) == expected
 
 
@@ -112,7 +112,7 @@ def test_zsh_completes_on_tab(terminal):
         zsh.until(completed[len(typed.split()[-1]) :])
 
 
-def test_fish_lists_the_same_words(variables):
+def test_fish_lists_the_same_candidates(variables):
     def offered(line):
         script = "sampan completion fish | source; complete -C $argv[1]"
         done = run(["fish", "--no-config", "-c", script, line], variables)

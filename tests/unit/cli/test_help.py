@@ -50,7 +50,7 @@ def explanations(lines):
 
 
 @pytest.mark.parametrize("words", COMMANDS)
-def test_a_command_explains_itself(words, sampan):
+def test_a_command_prints_its_help(words, sampan):
     status, text = sampan(*words.split(), "--help")
     assert status == 0
     usage, described, *_ = text.split("\n\n")
@@ -63,7 +63,7 @@ def test_a_command_explains_itself(words, sampan):
     assert all(line == line.rstrip() for line in text.splitlines())
 
 
-def test_an_alias_has_the_help_of_what_it_means(sampan):
+def test_an_alias_shows_the_help_of_its_command(sampan):
     for alias, words in ALIASES.items():
         assert sampan(*alias.split(), "--help") == sampan(*words.split(), "--help")
     assert "sampan container ls, sampan container list" in sampan("ps", "--help")[1]
@@ -74,7 +74,7 @@ def test_help_has_other_spellings(sampan):
     assert sampan("container") == sampan("container", "--help")
 
 
-def test_the_first_page_names_every_command(sampan):
+def test_top_level_help_lists_every_command(sampan):
     status, page = sampan("--help")
     assert (status, page) == sampan()
     assert page.startswith("Usage:  sampan")
@@ -83,7 +83,7 @@ def test_the_first_page_names_every_command(sampan):
             assert page.count(f"\n  {words} ") == (not words.startswith("__"))
 
 
-def test_a_flag_without_a_text_is_noticed():
+def test_a_flag_without_a_description_is_detected():
     lines = ["  -a, --all          Everything", "      --bare string", "      --long string"]
     lines.append(" " * 12 + "told below")
     explained = explanations(lines)
@@ -94,7 +94,7 @@ def test_a_flag_without_a_text_is_noticed():
     }
 
 
-def test_values_have_the_words_of_dockers_help(sampan):
+def test_value_placeholders_match_docker_help(sampan):
     _, page = sampan("service", "create", "--help")
     for shown in ("-p, --publish port", "--secret secret", "--entrypoint command", "--env list"):
         assert f"{shown} " in page

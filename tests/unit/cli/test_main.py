@@ -14,7 +14,7 @@ HEAVY = (
 )  # fmt: skip
 
 
-def test_every_verb_loads_and_has_a_summary():
+def test_every_subcommand_loads_and_has_a_summary():
     for words, row in map_names_to_rows().items():
         assert load_command(words).usage is not None
         assert list(map(bool, read_row(row))) == [True] * 3
@@ -37,7 +37,7 @@ print([name for name in {HEAVY!r} if name in sys.modules])
 
 
 @pytest.mark.parametrize("words", ["xyzzy", "container xyzzy"])
-def test_unknown_verb_exits_1(sampan, words):
+def test_unknown_subcommand_exits_1(sampan, words):
     said = sampan.refusal(words)
     assert said.startswith(f"sampan: unknown command: sampan {words}\n\n")
     assert "Did you mean" not in said
@@ -53,25 +53,25 @@ def test_unknown_verb_exits_1(sampan, words):
         (["compose", "uup"], "sampan compose up"),
     ],
 )
-def test_an_unknown_word_names_the_nearest_command(sampan, words, nearest):
+def test_an_unknown_command_suggests_the_closest_match(sampan, words, nearest):
     said = sampan.refusal(*words)
     assert said.startswith(("sampan: unknown command: sampan ", "unknown docker command: "))
     assert f"\nDid you mean '{nearest}'?\n" in said
 
 
-def test_nouns_that_only_docker_has_are_refused_by_name(sampan):
+def test_docker_only_command_groups_are_refused_by_name(sampan):
     for noun in ("checkpoint", "plugin", "trust"):
         assert sampan.refusal(noun, "create").startswith(f"sampan {noun}")
 
 
-def test_scripts_read_composes_version_and_people_whose_program_it_is(sampan, monkeypatch):
+def test_compose_version_is_compatible_for_scripts_and_names_sampan_for_users(sampan, monkeypatch):
     line = sampan("compose", "version").out
     assert re.fullmatch(r"Docker Compose version v2\.\d+\.\d+\n", line)
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     assert sampan("compose", "version").out.startswith(f"{line}(Sampan ")
 
 
-def test_linked_as_docker_it_reads_as_docker(tmp_path):
+def test_symlinked_as_docker_the_cli_presents_itself_as_docker(tmp_path):
     program = tmp_path / "docker"
     program.symlink_to(Path(sys.executable).with_name("sampan"))
 
@@ -88,19 +88,19 @@ def test_linked_as_docker_it_reads_as_docker(tmp_path):
     assert run("completion", "bash").endswith("complete -F _sampan docker\n")
 
 
-def test_another_context_is_refused_before_this_engine_is_asked(sampan, engine):
+def test_another_context_is_refused_before_this_engine_is_contacted(sampan, engine):
     outcome = sampan("--context", "production", "rm", "-f", "web")
     assert (outcome.status, engine.requests) == (1, [])
     assert outcome.err.startswith('context "production": context not found')
 
 
-def test_a_log_level_that_is_none_is_refused(sampan, engine):
+def test_an_invalid_log_level_is_refused(sampan, engine):
     assert sampan.refusal("--log-level", "loud", "ps") == ("unable to parse logging level: loud\n")
     assert engine.requests == []
 
 
 @pytest.mark.parametrize("verb", [["pull", "x"], ["push", "x"], ["run", "x"], ["build", "."]])
-def test_signed_images_alone_are_refused_not_promised(sampan, engine, verb):
+def test_content_trust_is_refused_as_unsupported(sampan, engine, verb):
     outcome = sampan(*verb, DOCKER_CONTENT_TRUST="1")
     assert "content trust is not supported" in outcome.err
     assert sampan(verb[0], "--disable-content-trust=false", verb[1]).err == outcome.err
@@ -149,12 +149,12 @@ def test_host_flag_wins_over_the_environment(sampan, engine):
     assert (outcome.status, outcome.out) == (0, "")
 
 
-def test_unreachable_daemon_is_named(sampan):
+def test_an_unreachable_daemon_is_reported(sampan):
     said = sampan.refusal("ps", DOCKER_HOST="unix:///nosuch.sock")
     assert "Cannot connect to the Sampan daemon at unix:///nosuch.sock." in said
 
 
-def test_engine_errors_are_shown_as_the_daemons(sampan, engine):
+def test_engine_errors_are_shown_as_daemon_errors(sampan, engine):
     engine.on("GET", "/containers/json", {"message": "invalid filter 'x'"}, 400)
     said = sampan.refusal("ps", "--filter", "x=1")
     assert said == "Error response from daemon: invalid filter 'x'\n"

@@ -87,7 +87,7 @@ def test_templates(sampan, line, template, expected):
     assert sampan(line, "--format", template).out == expected
 
 
-def test_old_spellings_stay(sampan):
+def test_old_spellings_still_work(sampan):
     assert json.loads(sampan("backup ls --json").out)["Backups"] == [BACKUP]
     assert sampan("domains") == sampan("domains ls")
     assert sampan("trash ls --format {{.Removed}}").out.endswith(" ago\n")
@@ -98,11 +98,11 @@ def test_lists_show_local_dates(sampan, line):
     assert "  2026-12-22 04:00  " in sampan(line).out
 
 
-def test_the_next_backup_names_its_zone(sampan):
+def test_the_next_backup_time_shows_its_time_zone(sampan):
     assert sampan("backup ls").err == "Next backup: 2026-12-23 04:00 CET\n"
 
 
-def test_a_first_backup_tells_of_its_schedule(sampan, engine):
+def test_a_first_backup_prints_its_schedule(sampan, engine):
     engine.on("POST", "/backups/save", make_job_answer(None))
     engine.on("GET", "/backups/status", {"due_ns": 1797994800 * 10**9})
     assert sampan("backup --to /mnt/b").out == "Next backup: 2026-12-23 04:00 CET\n"
@@ -121,7 +121,9 @@ def test_a_first_backup_tells_of_its_schedule(sampan, engine):
         ("4 days ago", "2026-12-22 12:00:00"),
     ],
 )
-def test_a_backup_is_chosen_by_the_times_that_since_takes(sampan, engine, monkeypatch, text, until):
+def test_a_backup_is_selected_by_the_time_formats_of_since(
+    sampan, engine, monkeypatch, text, until
+):
     now_s = time.mktime((2026, 12, 26, 12, 0, 0, 0, 0, -1))
     monkeypatch.setattr(time, "time", lambda: now_s)
     sampan("backup test --backup", text)
@@ -129,7 +131,7 @@ def test_a_backup_is_chosen_by_the_times_that_since_takes(sampan, engine, monkey
 
 
 @pytest.mark.parametrize("text", ["1234567d", "3d", "0", "tuesday"])
-def test_an_id_is_never_taken_for_a_span(sampan, engine, text):
+def test_an_id_is_never_parsed_as_a_duration(sampan, engine, text):
     sampan("backup test --backup", text)
     assert engine.sent["backup"] == text
     assert "until_s" not in engine.sent
@@ -149,18 +151,18 @@ def test_an_id_is_never_taken_for_a_span(sampan, engine, text):
         ("volume snapshot --format json db", "--format needs --list"),
     ],
 )
-def test_a_refusal_names_the_mend_and_asks_no_engine(sampan, engine, line, mend):
+def test_an_error_suggests_the_fix_without_contacting_the_engine(sampan, engine, line, mend):
     assert mend in sampan.refusal(line)
     assert engine.requests == []
 
 
-def test_a_jobs_timeout_takes_the_spans_of_labels(sampan):
+def test_a_job_timeout_accepts_the_duration_formats_of_labels(sampan):
     flags, _ = parse(jobs.CREATE.flags, ["--timeout", "2 hours"])
     assert flags.get_int("timeout") == 7200 * 10**9
     assert "such as 30s" in sampan.refusal("job create --timeout 5 tidy busybox", status=125)
 
 
-def test_logs_say_which_times_fit(sampan, engine):
+def test_logs_lists_the_accepted_time_formats(sampan, engine):
     engine.on("GET", "/containers/web/json", {"Id": "web"})
     assert "Hint: write 12h, 7 days" in sampan.refusal("logs --since soon web")
 
@@ -188,7 +190,7 @@ def test_names_are_completed(sampan, line, expected):
     assert [row.partition("\t")[0] for row in rows] == [*expected.split(), ":none"]
 
 
-def test_a_silent_repository_does_not_hold_the_shell(sampan, engine):
+def test_an_unresponsive_repository_does_not_block_shell_completion(sampan, engine):
     timers = []
 
     def stay_silent(connection):
@@ -202,13 +204,13 @@ def test_a_silent_repository_does_not_hold_the_shell(sampan, engine):
     assert 0 < timers[0] <= sampan_sources.REPOSITORY_TIMEOUT_S
 
 
-def test_the_first_page_begins_with_everyday_commands(sampan):
+def test_top_level_help_begins_with_common_commands(sampan):
     common = sampan("--help").out.split("\n\n")[2]
     assert common.startswith("Common Commands:\n  compose ")
     assert all(f"\n  {word} " in common for word in ("status", "why", "backup", "domains", "ps"))
 
 
-def test_a_verb_that_is_a_group_lists_its_commands(sampan):
+def test_a_command_group_lists_its_subcommands(sampan):
     assert "\nCommands:\n  files " in sampan("backup --help").out
 
 

@@ -19,7 +19,7 @@ def test_the_sequence_detaches_and_is_not_passed_on():
     assert keys.filter(b"\x11") == (b"", True)
 
 
-def test_a_sequence_broken_off_is_passed_on():
+def test_an_incomplete_sequence_is_forwarded():
     keys = DetachKeys(b"\x10\x11")
     assert keys.filter(b"\x10x") == (b"\x10x", False)
     assert keys.filter(b"\x10\x10\x11") == (b"\x10", True)

@@ -7,7 +7,7 @@ from sampan.client.ssh import SshStream, parse_address
 from sampan.client.transport import EngineAddress
 
 
-def test_the_address_becomes_words_of_ssh():
+def test_the_address_becomes_ssh_arguments():
     words, socket = parse_address("ssh://mate@ship:2222/run/x y.sock")
     assert words[-6:] == ("-l", "mate", "-p", "2222", "--", "ship")
     assert socket == "/run/x y.sock"
@@ -18,7 +18,7 @@ def test_the_address_becomes_words_of_ssh():
 @pytest.mark.parametrize(
     "address", ["ssh://", "ssh://-oProxyCommand=x", "ssh://-l@ship", "ssh://a:b@c", "ssh://a:b"]
 )
-def test_what_is_no_address_never_reaches_ssh(address):
+def test_an_invalid_address_never_reaches_ssh(address):
     with pytest.raises(BadHost):
         parse_address(address)
 
@@ -31,7 +31,7 @@ def test_the_end_of_our_input_leaves_the_other_direction_open():
     stream.close()
 
 
-def test_a_program_that_brings_nothing_is_named():
+def test_a_failing_or_missing_ssh_program_is_reported():
     stream = SshStream("ssh://x", ("sh", "-c", "exit 255"))
     with pytest.raises(ConnectFailed, match="ssh://x: ssh exited with status 255"):
         stream.recv(10)

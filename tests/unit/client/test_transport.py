@@ -33,7 +33,7 @@ def test_unusable_hosts_are_refused(text):
         EngineAddress(text)
 
 
-def test_nothing_listening_is_named(tmp_path):
+def test_a_missing_listener_is_reported(tmp_path):
     with pytest.raises(NotReachable, match=f"unix://{tmp_path}/no.sock"):
         dial(EngineAddress(f"unix://{tmp_path}/no.sock"))
 
@@ -58,7 +58,7 @@ def test_a_body_is_put_together_and_its_stream_closed(method, rest, body):
     assert (Response(stream, method).read(), stream.closed) == (body, True)
 
 
-def test_a_body_cut_off_is_an_error():
+def test_a_truncated_body_is_an_error():
     response = Response(Canned(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc"), "GET")
     with pytest.raises(ConnectFailed, match="unexpected EOF"):
         response.read()
@@ -118,7 +118,7 @@ def test_an_engine_that_does_not_upgrade_is_refused(serve):
         client.hijack("/exec/1/start")
 
 
-def test_tls_refuses_a_certificate_of_nobody(serve):
+def test_tls_refuses_an_untrusted_certificate(serve):
     client, seen = serve(b"", trustme.CA(), trusted=trustme.CA())
     with pytest.raises(ConnectFailed, match="certificate verify failed"):
         client.get("/info")

@@ -4,7 +4,7 @@ from sampan.daemon import host_shutdown
 from support.programs import write_script
 
 
-def test_systemd_tells_the_end_of_the_machine_from_that_of_a_service(tmp_path, monkeypatch):
+def test_systemd_distinguishes_a_host_shutdown_from_a_service_stop(tmp_path, monkeypatch):
     monkeypatch.setattr(host_shutdown, "SYSTEMD_RUN_DIR", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
     assert not host_shutdown.is_host_shutting_down()  # no systemctl: nobody knows
@@ -13,7 +13,7 @@ def test_systemd_tells_the_end_of_the_machine_from_that_of_a_service(tmp_path, m
         assert host_shutdown.is_host_shutting_down() is expected
 
 
-def test_openrc_tells_it_by_its_runlevel(tmp_path, monkeypatch):
+def test_openrc_indicates_a_host_shutdown_by_its_runlevel(tmp_path, monkeypatch):
     monkeypatch.setattr(host_shutdown, "SYSTEMD_RUN_DIR", tmp_path / "none")
     monkeypatch.setattr(host_shutdown, "OPENRC_LEVEL_FILE", tmp_path / "softlevel")
     assert not host_shutdown.is_host_shutting_down()

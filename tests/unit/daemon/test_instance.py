@@ -12,7 +12,7 @@ def test_default_instance_has_plain_names():
     assert instance.cgroup_parent == "/sampan"
 
 
-def test_other_instances_differ_from_it_and_each_other(tmp_path):
+def test_other_instances_differ_from_the_default_and_from_each_other(tmp_path):
     instances = [
         derive_instance(DaemonConfig(data_root=path)) for path in (tmp_path / "a", tmp_path / "b")
     ]
@@ -21,7 +21,7 @@ def test_other_instances_differ_from_it_and_each_other(tmp_path):
         assert len({getattr(instance, name) for instance in instances}) == 3, name
 
 
-def test_a_folder_with_dockers_data_is_left_to_docker(tmp_path):
+def test_a_directory_with_dockers_data_is_left_to_docker(tmp_path):
     (tmp_path / "image" / "overlay2").mkdir(parents=True)
     assert derive_instance(DaemonConfig(data_root=tmp_path)).data_root == tmp_path / "sampan"
 

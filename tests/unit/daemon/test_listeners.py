@@ -15,7 +15,7 @@ def path(tmp_path):
     return tmp_path / "s.sock"
 
 
-def test_unix_socket_has_mode_0660_and_goes_away_on_close(tmp_path):
+def test_unix_socket_has_mode_0660_and_is_removed_on_close(tmp_path):
     path = tmp_path / "deep" / "s.sock"
     listeners = open_listeners((f"unix://{path}",), "")
     assert stat.S_IMODE(path.stat().st_mode) == 0o660
@@ -33,7 +33,7 @@ def test_stale_socket_file_is_replaced(path):
     listeners.close()
 
 
-def test_socket_that_is_answered_is_left_alone(path):
+def test_a_socket_with_a_live_listener_is_not_replaced(path):
     first = open_listeners((f"unix://{path}",), "")
     with pytest.raises(Exception, match="is in use by another process"):
         open_listeners((f"unix://{path}",), "")
@@ -41,12 +41,12 @@ def test_socket_that_is_answered_is_left_alone(path):
     first.close()
 
 
-def test_directory_in_the_way_is_reported(tmp_path):
+def test_a_directory_at_the_socket_path_is_reported(tmp_path):
     with pytest.raises(Unavailable, match="is a directory"):
         open_listeners((f"unix://{tmp_path}",), "")
 
 
-def test_unknown_group_is_refused_and_nothing_stays(path):
+def test_an_unknown_group_is_refused_without_leftovers(path):
     with pytest.raises(InvalidArgument, match="group nosuchgroup not found"):
         open_listeners((f"unix://{path}",), "nosuchgroup")
     assert not path.exists()
@@ -58,7 +58,7 @@ def test_numeric_group_owns_the_socket(path):
     listeners.close()
 
 
-def test_taken_tcp_port_closes_the_others(path):
+def test_a_tcp_port_in_use_closes_the_other_listeners(path):
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
         with pytest.raises(Unavailable, match="bind"):

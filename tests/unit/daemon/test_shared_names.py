@@ -10,7 +10,7 @@ from sampan.daemon.swarm_networks import AllNetworks
 from sampan.errors import InvalidArgument
 
 
-def test_a_name_that_two_networks_have_removes_neither():
+def test_removal_by_an_ambiguous_name_removes_neither_network():
     overlay = SimpleNamespace(id="abc", name="proxy")
     local = Mock(list=AsyncMock(return_value=[SimpleNamespace(Name="proxy", Scope="local")]))
     shared = Mock(get=lambda _: overlay, remove=AsyncMock())

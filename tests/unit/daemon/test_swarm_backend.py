@@ -34,7 +34,7 @@ def seat(tmp_path, made):
     return LazySwarm(tmp_path / "state.json", Workers(1), make)
 
 
-async def test_networks_and_info_do_without_a_swarm(seat, made):
+async def test_networks_and_info_work_without_a_swarm(seat, made):
     await seat.start()
     await seat.refresh()
     networks = seat.wrap_networks(make_networks("own"))
@@ -45,7 +45,7 @@ async def test_networks_and_info_do_without_a_swarm(seat, made):
     assert made == []
 
 
-async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
+async def test_a_swarm_only_request_loads_the_swarm_backend_once(seat, made):
     await asyncio.gather(*(seat.load_and_refresh() for _ in range(3)))
     assert (len(made), made[0].api.refresh.await_count) == (1, 3)
     made[0].start.assert_awaited_once_with()
@@ -56,7 +56,7 @@ async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
     made[0].close.assert_awaited_once()
 
 
-async def test_a_member_takes_its_seat_at_the_start(seat, made, tmp_path):
+async def test_a_swarm_member_loads_the_swarm_backend_at_startup(seat, made, tmp_path):
     (tmp_path / "state.json").write_text("{}")
     await seat.start()
     assert len(made) == 1

@@ -18,7 +18,7 @@ class Local:
         ]
 
 
-def test_a_network_that_the_node_still_clears_away_keeps_no_name_from_the_swarm():
+def test_a_network_still_being_cleaned_up_does_not_block_its_name_in_the_swarm():
     manager = Manager()
     networks = AllNetworks(Local(), manager)
     made = manager.do(networks.create(NetworkCreate(Name="old", Driver="overlay")))

@@ -38,16 +38,16 @@ def test_plain_tcp_on_loopback_is_fine(configured, host):
 @pytest.mark.parametrize(
     "words", [("--tls=false",), ("--tlsverify",), ("--tlsverify=false",), ("--tls", "--tlsverify")]
 )
-def test_open_addresses_need_client_certificates_or_plain_words(configured, words):
+def test_public_addresses_need_client_certificates_or_an_explicit_opt_out(configured, words):
     check_exposure(configured({}, "-H", "tcp://0.0.0.0:2376", *words))
 
 
-def test_tls_alone_does_not_open_an_address(configured):
+def test_tls_without_client_verification_does_not_allow_a_public_address(configured):
     with pytest.raises(ApiExposed, match=r"without client certificates.*--tlsverify=false"):
         check_exposure(configured({}, "-H", "tcp://0.0.0.0:2376", "--tls"))
 
 
-def test_sockets_handed_over_are_checked_too(configured):
+def test_inherited_sockets_are_checked_too(configured):
     with pytest.raises(ApiExposed, match=r"tcp://0\.0\.0\.0:99 "):
         check_exposure(configured({}, "-H", "fd://"), [("0.0.0.0", 99)])
 
@@ -72,7 +72,7 @@ def test_certificates_are_looked_for_where_docker_keeps_them(configured, files, 
     assert make_server_context(configured({}, "--tls")).verify_mode == ssl.CERT_NONE
 
 
-def test_missing_and_garbled_files_are_named(configured, files):
+def test_missing_and_corrupt_files_are_reported(configured, files):
     given = (f"--tlscert={files}/cert.pem", f"--tlskey={files}/nokey.pem")
     with pytest.raises(UnusableTls, match=r"could not load X509 key pair .*open .*nokey.pem: no "):
         make_server_context(configured({}, "--tls", *given))

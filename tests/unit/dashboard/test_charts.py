@@ -34,7 +34,7 @@ def test_a_limit_is_drawn_for_as_long_as_there_was_one():
     )
 
 
-def test_facts_that_lie_close_share_the_mark_of_the_worst():
+def test_nearby_facts_share_the_marker_of_the_most_severe():
     times = {"updated": 6298, "oom": 6300, "healthy": 6302, "started": 6400, "stopped": 6540}
     told = [RecordedFact(Subject="a", Kind=kind, Time=times[kind], What="") for kind in times]
     told.append(RecordedFact(Subject="a", Kind="exited", Time=10, What=""))
@@ -42,7 +42,7 @@ def test_facts_that_lie_close_share_the_mark_of_the_worst():
     assert marks == {50: ["oom", "updated", "healthy"], 90: ["stopped"]}
 
 
-def test_the_signs_know_the_recorder_s_kinds():
+def test_chart_markers_match_the_fact_kinds_of_the_recorder():
     assert set(charts.MARKER_CLASSES["fault"].split()) == facts.FAILURE_KINDS | {facts.CRASH_LOOP}
     known = {value for value in vars(facts).values() if isinstance(value, str)}
     assert set(" ".join(charts.MARKER_CLASSES.values()).split()) <= known

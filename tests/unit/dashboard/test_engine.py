@@ -10,7 +10,7 @@ from sampan.dashboard.engine import EngineReader
 from sampan.errors import Unavailable
 
 
-async def test_a_silent_engine_is_given_up_with_its_connection():
+async def test_an_unresponsive_engine_times_out_and_its_connection_is_closed():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = EngineAddress(f"tcp://127.0.0.1:{silent.getsockname()[1]}")
         with pytest.raises(Unavailable, match="hasn't answered"):

@@ -46,7 +46,7 @@ def test_the_worst_container_gives_the_state(states, tone, said):
         ("exited", {"ExitCode": 137, "IsStopped": True}, ("other", "oom"), ("end", "stopped")),
     ],
 )
-def test_the_colour_is_true_to_the_end_and_the_open_problems(state, facts, problem, shown):
+def test_the_colour_reflects_the_exit_state_and_the_open_problems(state, facts, problem, shown):
     subject, kind = problem
     problems = {subject: RecordedFact(Subject=subject, Kind=kind, Time=0, What="")}
     view = SubjectView("shop/web", 0, 0, [replace(make_container(state), **facts)])

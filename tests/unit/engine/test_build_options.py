@@ -57,14 +57,14 @@ def changes(read, before, after):
 
 
 @pytest.mark.parametrize("name", CLASSIC)
-def test_every_parameter_of_the_classic_builder_counts(name):
+def test_every_classic_builder_parameter_has_an_effect(name):
     assert changes(lambda query: parse_build_query(query, {}), {}, {name: [CLASSIC[name]]})
 
 
 @pytest.mark.parametrize(
     "name", sorted(CLASSIC.keys() - {"q"})
 )  # what is shown is the client's business
-def test_every_parameter_counts_when_it_asks_for_buildkit(name):
+def test_every_parameter_has_an_effect_with_buildkit(name):
     base = {"version": ["2"], "remote": ["client-session"], "buildid": ["b"]}
     assert changes(make_solve_request, base, {**base, name: [CLASSIC[name]]})
 
@@ -103,7 +103,7 @@ ATTRIBUTES = {
 
 
 @pytest.mark.parametrize("name", ATTRIBUTES)
-def test_every_attribute_of_the_frontend_counts(name):
+def test_every_frontend_attribute_has_an_effect(name):
     def read(attributes):
         return parse_options("dockerfile.v0", attributes)
 
@@ -111,22 +111,22 @@ def test_every_attribute_of_the_frontend_counts(name):
 
 
 @pytest.mark.parametrize("name", ["vcs:source", "frontend.caps", "cmdline", "input-metadata:x"])
-def test_attributes_that_only_tell_something_warn_nobody(name):
+def test_informational_attributes_cause_no_warning(name):
     assert parse_options("dockerfile.v0", {name: "x"}).unknown == ()
 
 
-def test_limits_of_steps_reach_them():
+def test_resource_limits_are_applied_to_steps():
     limits = {"memory": "9000000", "memswap": "-1", "cpuquota": "5000", "cpusetcpus": "0"}
     host = parse_options("dockerfile.v0", limits).host
     assert (host.Memory, host.MemorySwap) == (9000000, -1)
     assert (host.CpuQuota, host.CpusetCpus) == (5000, "0")
 
 
-def test_newer_buildx_says_which_digest_it_shows():
+def test_newer_buildx_specifies_which_digest_it_shows():
     check_attributes(Exporter("moby", {"prefer-image-digest": "true"}))
 
 
-def test_attestations_that_nobody_wants_are_fine():
+def test_disabled_attestations_are_accepted():
     parse_options("dockerfile.v0", {"attest:provenance": "disabled=true"})
 
 
@@ -156,12 +156,12 @@ def test_attributes_of_exporters_without_effect_are_refused(name):
         ("tar", "mode", "move"),
     ],
 )
-def test_archives_and_files_have_their_own(kind, name, value):
+def test_archive_and_local_exporters_refuse_unsupported_attributes(kind, name, value):
     with pytest.raises(Unsupported, match=f"of exporter {kind} is not supported"):
         check_attributes(Exporter(kind, {name: value}))
 
 
-def test_how_layers_are_to_be_packed():
+def test_layer_compression_options():
     attributes = {"compression": "zstd", "compression-level": "5", "force-compression": ""}
     form = parse_exporter_format(Exporter("image", attributes))
     assert form == LayerFormat(Compression.ZSTD, 5, forces=True, is_oci=True)
@@ -177,7 +177,7 @@ def test_how_layers_are_to_be_packed():
         ({"compression": "zstd", "compression-level": "x"}, "zstd has levels from 0 to 22"),
     ],
 )
-def test_forms_that_can_not_be_are_refused_before_the_build(attributes, said):
+def test_invalid_layer_formats_are_refused_before_the_build(attributes, said):
     with pytest.raises(InvalidArgument, match=said):
         check_attributes(Exporter("image", attributes))
 
@@ -191,7 +191,7 @@ def test_annotations_of_the_manifest():
         select_image_annotations(Exporter("image", {"annotation-index.a": "1"}))
 
 
-def test_what_a_cache_can_not_do_is_refused_by_name():
+def test_unsupported_cache_options_are_refused_by_name():
     check_targets([CacheOption("registry", {"ref": "a/b", "compression": "zstd"})])
     for name, value in {"comression": "zstd", "oci-mediatypes": "false"}.items():
         with pytest.raises(Unsupported, match=f"^{name}={value} of build caches"):

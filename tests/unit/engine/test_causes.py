@@ -27,7 +27,7 @@ async def test_a_task_that_outlives_a_request_is_not_blamed_on_its_client():
     assert await late == Cause(ENGINE)
 
 
-async def test_calls_to_a_socket_of_the_engines_own_keep_its_reason_while_they_last():
+async def test_calls_to_an_internal_socket_keep_its_cause_for_their_duration():
     async def serve():
         with caused_by_client(lambda: ANN):
             return get_current_cause(), asyncio.create_task(find_later())

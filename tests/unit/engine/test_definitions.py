@@ -8,7 +8,7 @@ from sampan.engine.definitions.service import DefinitionService
 from sampan.lib.concurrency.workers import Workers
 
 
-async def test_present_logins_and_settings_stay(tmp_path):
+async def test_existing_credentials_and_settings_are_retained(tmp_path):
     file = tmp_path / "config.json"
     new = {"auth": "new"}
     old = {"auth": "old"}

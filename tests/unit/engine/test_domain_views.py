@@ -25,7 +25,7 @@ async def ask_twice(monkeypatch, first_failure):
     return [(await probe.check_row(ROW, [PANEL])).Error for _ in range(2)]
 
 
-async def test_a_silent_container_is_asked_again_later_whether_it_speaks_https(monkeypatch):
+async def test_an_unresponsive_container_is_probed_for_https_again_later(monkeypatch):
     assert await ask_twice(monkeypatch, TimeoutError) == ["", ""]
     monkeypatch.setattr(views, "_RETRY_INTERVAL_S", 0)
     first, second = await ask_twice(monkeypatch, TimeoutError)
@@ -33,6 +33,6 @@ async def test_a_silent_container_is_asked_again_later_whether_it_speaks_https(m
     assert "speaks HTTPS" in second
 
 
-async def test_a_container_that_has_answered_without_tls_is_not_asked_again(monkeypatch):
+async def test_a_container_that_responded_without_tls_is_not_probed_again(monkeypatch):
     monkeypatch.setattr(views, "_RETRY_INTERVAL_S", 0)
     assert await ask_twice(monkeypatch, ssl.SSLError) == ["", ""]

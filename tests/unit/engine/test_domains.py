@@ -13,7 +13,7 @@ def test_a_wrong_setting_is_refused(setting):
         parse_settings(setting)
 
 
-def test_caddys_own_authority_signs_private_names_or_all():
+def test_the_internal_caddy_ca_signs_private_domains_or_all_domains():
     names = ("localhost", "a.localhost", "a.internal", "internal.example", "notlocalhost.example")
     assert list(map(parse_settings({}).is_internal, names)) == [True] * 3 + [False] * 2
     assert parse_settings({"acme": "internal"}).is_internal("shop.example")

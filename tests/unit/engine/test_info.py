@@ -74,7 +74,7 @@ def test_backing_filesystem_is_that_of_the_deepest_mount():
     assert find_backing_filesystem(mounts, Path("/other")) == "extfs"
 
 
-def test_apparmor_is_named_where_the_kernel_has_it():
+def test_apparmor_is_listed_if_the_kernel_supports_it():
     with_it = SystemInfo(
         properties=replace(FACTS, apparmor=True),
         host=read_machine_info(),
@@ -84,7 +84,7 @@ def test_apparmor_is_named_where_the_kernel_has_it():
     assert "name=apparmor" not in codec.to_plain(system().info())["SecurityOptions"]
 
 
-def test_programs_that_compare_versions_find_a_docker_of_our_api():
+def test_the_reported_docker_version_matches_the_api_version():
     version = codec.to_plain(system().version())
     assert (version["Version"], version["ApiVersion"]) == (REPORTED_VERSION, "1.57")
     assert version["Platform"]["Name"] == "Sampan"

@@ -61,7 +61,7 @@ async def test_prune_leaves_only_networks_in_which_a_container_runs():
     assert [network.Name for network in listed] == ["bridge", "busy"]
 
 
-async def test_every_field_of_a_request_counts():
+async def test_every_field_of_a_request_has_an_effect():
     service = Service()
     create = networks(service).create
     ipv6 = {OPTION_ENABLE_IPV6: "true"}
@@ -78,7 +78,7 @@ async def test_every_field_of_a_request_counts():
         await create(NetworkCreate(Name="n", Scope="global"))
 
 
-async def test_the_answer_to_create_carries_the_warnings():
+async def test_the_create_response_includes_the_warnings():
     assert (await networks(Service()).create(NetworkCreate(Name="n"))).Warning == "n overlaps"
 
 

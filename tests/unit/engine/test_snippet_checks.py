@@ -17,7 +17,7 @@ NOON = 'handle_errors {\n respond "Back at noon" 503\n}\n'
         (f"# a page\n{NOON}", "line 2 also replaces the password prompt"),
     ],
 )
-def test_a_defeated_guard_is_named(snippet, fault):
+def test_a_bypassed_restriction_is_reported(snippet, fault):
     assert fault in explain_bypassed_restriction(snippet, has_login=True)
 
 
@@ -38,11 +38,11 @@ def test_a_sound_snippet_passes(snippet):
     assert not explain_bypassed_restriction(snippet, has_login=True)
 
 
-def test_a_site_without_a_login_may_replace_each_error():
+def test_a_site_without_basic_auth_may_replace_every_error_page():
     assert not explain_bypassed_restriction(NOON, has_login=False)
 
 
-def test_a_narrow_guard_does_not_hide_an_earlier_one():
+def test_a_narrow_restriction_does_not_hide_an_earlier_one():
     narrow = "@admin {\n path /admin*\n not remote_ip ::1\n}\nabort @admin\n"
     snippet = f"{STRANGERS}abort @out\n{narrow}{FILES}"
     assert "line 4 doesn't protect" in explain_bypassed_restriction(snippet, has_login=False)
@@ -61,7 +61,7 @@ def test_a_narrow_guard_does_not_hide_an_earlier_one():
         ("not {\npath /public*\n}", "/static/*", True),
     ],
 )
-def test_a_block_defeats_a_guard_only_on_its_paths(condition, handled, is_defeated):
+def test_a_block_bypasses_a_restriction_only_on_its_paths(condition, handled, is_defeated):
     guard = f"@outside {{\n{condition}\nnot remote_ip 10.0.0.0/8\n}}\nrespond @outside 403\n"
     block = f"handle {handled} {{\nfile_server\n}}\n"
     assert bool(explain_bypassed_restriction(guard + block, has_login=False)) == is_defeated

@@ -80,7 +80,7 @@ def clone(tmp_path, address, lent=None, **options):
     return asyncio.run(clones.clone(parse_git_url(address), **options))
 
 
-def test_what_the_daemons_user_has_stays_at_home(tmp_path, server, monkeypatch):
+def test_credentials_of_the_daemon_user_are_never_sent(tmp_path, server, monkeypatch):
     home = tmp_path / "home"
     home.mkdir()
     (home / ".netrc").write_text("default login root password word\n")
@@ -117,7 +117,7 @@ def test_a_password_in_the_address_is_in_no_message(tmp_path, server):
         ({"GIT_AUTH_TOKEN": "ann:secret", "GIT_AUTH_HEADER": "basic"}, basic("ann:secret")),
     ],
 )
-def test_secrets_open_a_private_repository(tmp_path, server, secrets, header):
+def test_secrets_authenticate_to_a_private_repository(tmp_path, server, secrets, header):
     server.wanted = header
     cloned = clone(tmp_path, f"http://{server.host}/x.git", ClientSecrets(Secrets(**secrets)))
     assert (cloned / "f").read_text() == "here\n"

@@ -25,7 +25,7 @@ def volumes(tmp_path, database, used):
     return Volumes(store=store, users=users, events=EventLog(), workers=Workers())
 
 
-async def test_create_is_told_once(volumes):
+async def test_the_create_event_is_emitted_once(volumes):
     for _ in range(2):
         view = await volumes.create(VolumeCreate(Name="data", Labels={"a": "1"}))
         assert (view.Name, view.Labels, view.Scope) == ("data", {"a": "1"}, "local")
@@ -44,7 +44,7 @@ async def test_used_volumes_are_not_removed(volumes, used):
     await volumes.remove("data", force=True)
 
 
-async def test_a_volume_stays_while_its_container_is_being_made(volumes):
+async def test_a_volume_is_retained_while_its_container_is_being_created(volumes):
     with volumes.hold("data"):
         await volumes.ensure("data")
         with pytest.raises(Conflict, match="volume is in use"):
@@ -53,7 +53,7 @@ async def test_a_volume_stays_while_its_container_is_being_made(volumes):
     await volumes.remove("data")
 
 
-async def test_prune_takes_unused_anonymous_volumes_only(volumes, used):
+async def test_prune_removes_only_unused_anonymous_volumes(volumes, used):
     anonymous = await volumes.create(VolumeCreate())
     busy = await volumes.create(VolumeCreate())
     await volumes.create(VolumeCreate(Name="named"))

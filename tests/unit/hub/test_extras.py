@@ -15,7 +15,7 @@ REST = ("sampan.hub.web", "sampan.hub.api", "jinja2", "markdown_it")
 REST += ("sqlalchemy.dialects.postgresql",)
 
 
-async def test_the_registry_answers_at_once_and_pages_when_they_are_there(tmp_path):
+async def test_the_registry_responds_immediately_and_the_web_ui_once_it_is_loaded(tmp_path):
     config = HubConfig(root=tmp_path, gc_interval_s=0)
     async with Hub(config) as hub, TestClient(TestServer(hub.application)) as client:
         assert [(await client.get(path)).status for path in ("/v2/", "/token")] == [401, 200]
@@ -27,12 +27,12 @@ async def test_the_registry_answers_at_once_and_pages_when_they_are_there(tmp_pa
         assert [(await request).status for request in waiting] == [200, 401, 404, 200]
 
 
-async def test_settings_that_only_the_rest_can_judge_end_the_start(tmp_path):
+async def test_invalid_settings_of_lazily_loaded_components_abort_startup(tmp_path):
     async with Hub(HubConfig(root=tmp_path, webhook_allow=("nowhere",))) as hub:
         with pytest.raises(InvalidArgument, match="isn't a network"):
             await hub.load_extras()
 
 
-def test_the_registry_is_loaded_without_pages():
+def test_the_registry_is_loaded_without_the_web_ui():
     asked = f"import sampan.hub.wiring, sys; print([one for one in {REST} if one in sys.modules])"
     assert subprocess.check_output([sys.executable, "-c", asked]) == b"[]\n"

@@ -14,7 +14,7 @@ def figures(answer):
     return {name: float(value) for name, value in samples}
 
 
-def test_health_needs_no_login_and_figures_do(harbour):
+def test_health_needs_no_login_but_metrics_do(harbour):
     assert harbour.get("/healthz").body == b"ok\n"
     assert harbour.get("/metrics").status == 401
     assert harbour.get("/metrics", Authorization=basic("alice")).status == 401

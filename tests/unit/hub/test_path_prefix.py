@@ -28,7 +28,7 @@ class Below(Visitor):
         return super()._call(method, path, body, **headers)
 
 
-def test_every_link_stays_below_the_path(hub):
+def test_every_link_includes_the_path_prefix(hub):
     alice = Below(hub, "alice")
     for path in ("", "/", "/r/alice/app", "/r/alice/app/tags", "/settings", "/explore?q=app"):
         assert alice.open(path).status == 200
@@ -40,7 +40,7 @@ def test_every_link_stays_below_the_path(hub):
     assert "docker pull example.org/alice/app:1" in Below(hub).open("/r/alice/app").body.decode()
 
 
-def test_forms_and_redirects_lead_below_it(hub):
+def test_forms_and_redirects_include_the_path_prefix(hub):
     visitor = Below(hub)
     answer = visitor.open("/settings")
     assert answer.headers["Location"] == "/images/login?next=%2Fsettings"
@@ -49,7 +49,7 @@ def test_forms_and_redirects_lead_below_it(hub):
     assert "Path=/images" in answer.headers["Set-Cookie"]
 
 
-def test_a_proxy_may_cut_the_path_off(hub):
+def test_a_proxy_may_strip_the_path_prefix(hub):
     assert '"/images/explore"' in hub.get("/explore").body.decode()
 
 
@@ -62,12 +62,12 @@ def test_docker_finds_the_registry_and_its_tokens(hub):
     assert hub.put("/images/v2/users/login").status in {404, 405}
 
 
-def test_texts_stay_as_they_are():
+def test_text_content_is_not_rewritten():
     page = '<a class="x" href="/a">href="/b"</a><form action="//else">/c</form><a href="?page=2">'
     assert prefix_links("/hub", page) == page.replace('href="/a"', 'href="/hub/a"')
 
 
-def test_a_path_that_the_hub_itself_has_is_refused(tmp_path):
+def test_a_prefix_that_collides_with_a_hub_route_is_refused(tmp_path):
     config = load(["--root", str(tmp_path), "--public-url", "http://example.org/r"])
     with pytest.raises(InvalidArgument, match="the path /r is reserved"):
         asyncio.run(Hub(config).__aenter__())

@@ -43,7 +43,9 @@ TRUSTED = tuple(map(ipaddress.ip_network, ("10.0.0.0/8", "fd00::/8")))
         ("", [CALLER], ["https"], ("",)),
     ],
 )
-def test_the_rightmost_that_is_no_proxy(peer, forwarded, schemes, expected):
+def test_the_client_is_the_rightmost_address_that_is_not_a_proxy(
+    peer, forwarded, schemes, expected
+):
     assert find_client(peer, forwarded, schemes, TRUSTED) == ForwardedClient(*expected)
 
 
@@ -58,7 +60,7 @@ def test_the_rightmost_that_is_no_proxy(peer, forwarded, schemes, expected):
         (CALLER, ["hub.example"], ""),
     ],
 )
-def test_the_host_that_the_caller_asked(peer, hosts, expected):
+def test_the_host_is_the_one_that_the_client_requested(peer, hosts, expected):
     assert find_client(peer, [CALLER], [], TRUSTED, hosts).host == expected
 
 
@@ -85,7 +87,7 @@ def test_failed_logins_count_for_the_caller_s_address(proxied):
     assert _fail(proxied, "x", "198.51.100.8") == 401
 
 
-def test_without_the_setting_nobody_is_believed(tmp_path):
+def test_without_the_setting_no_proxy_is_trusted(tmp_path):
     with WholeHub(tmp_path, "alice") as hub:
         for number in range(FREE):
             _fail(hub, number, f"198.51.100.{number}")
@@ -98,7 +100,7 @@ def test_without_the_setting_nobody_is_believed(tmp_path):
 
 
 @pytest.mark.parametrize("trusted", [(), ("10.0.0.0/8",)])
-def test_a_forgotten_proxy_is_named_in_the_log_once(tmp_path, caplog, trusted):
+def test_an_unconfigured_proxy_is_logged_once(tmp_path, caplog, trusted):
     with WholeHub(tmp_path, trusted_proxies=trusted) as hub:
         hub.get("/v2/", X_Forwarded_For=CALLER)
         assert "X-Forwarded-Proto" not in caplog.text
@@ -109,14 +111,14 @@ def test_a_forgotten_proxy_is_named_in_the_log_once(tmp_path, caplog, trusted):
     assert "--trusted-proxy" in line
 
 
-def test_the_scheme_is_the_caller_s(proxied, caplog):
+def test_the_scheme_is_the_one_that_the_client_used(proxied, caplog):
     seen = {"Host": "hub.example", "X_Forwarded_For": CALLER, "X_Forwarded_Proto": "https"}
     assert proxied.find_realm(**seen) == "https://hub.example/token"
     assert "Secure" in proxied.get("/login", **seen).headers["Set-Cookie"]
     assert "X-Forwarded-Proto" not in caplog.text, "a trusted proxy is no matter for the log"
 
 
-def test_addresses_in_answers_have_the_host_that_the_caller_asked(proxied):
+def test_urls_in_responses_have_the_host_that_the_client_requested(proxied):
     """The proxy asks the hub by another name, as Apache's does."""
     seen = {"X_Forwarded_For": CALLER, "X_Forwarded_Host": "hub.example"}
     assert proxied.find_realm(Host="127.0.0.1:5000", **seen) == "http://hub.example/token"
@@ -136,6 +138,6 @@ def test_pages_and_the_registry_work_through_a_proxy(proxied, monkeypatch):
     assert docker.has_blob(layer)
 
 
-def test_a_network_that_is_none(tmp_path):
+def test_an_invalid_network_is_refused(tmp_path):
     with pytest.raises(InvalidArgument, match="isn't a network"):
         Hub(HubConfig(root=tmp_path, trusted_proxies=("proxy.example",)))

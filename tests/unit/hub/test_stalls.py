@@ -60,7 +60,7 @@ async def test_a_client_that_neither_reads_nor_sends_is_disconnected(
 @pytest.mark.parametrize(
     ("head", "drop"), [(PUT + b"Content-Length: 9\r\n\r\n", b"x"), (GET % b"wait", b"")]
 )
-async def test_a_slow_client_and_a_waiting_one_stay(tmp_path, monkeypatch, caplog, head, drop):
+async def test_slow_and_waiting_clients_remain_connected(tmp_path, monkeypatch, caplog, head, drop):
     async with _connect(tmp_path, monkeypatch) as (client, survives):
         client.sendall(head)
         for _ in range(5):

@@ -44,7 +44,7 @@ def test_the_commit_of_a_checkout(tmp_path, package, files):
     assert build_info.read_commit(package) == ("35d07fc" if COMMIT in str(files) else "unknown")
 
 
-def test_built_when_the_files_came_to_their_place(package):
+def test_the_build_time_is_when_the_files_were_installed(package):
     assert build_info.read_build_time(package) == ""
     (package / "__init__.py").touch()
     os.utime(package / "__init__.py", (1_000_000_000, 1_000_000_000))

@@ -45,7 +45,7 @@ def test_the_next_times(text, zone, since, times):
     assert following(text, zone, since, len(times)) == times
 
 
-def test_no_step_leaves_a_time_out():
+def test_the_search_skips_no_matching_time():
     random = Random(7)
     for _ in range(20):
         fields = [random.randrange(60), random.randrange(24), "*", "*", random.randrange(7)]
@@ -72,6 +72,6 @@ def test_a_missed_year_takes_no_longer():
         ("@daily", "Moon/Base", "unknown time zone Moon/Base"),
     ],
 )
-def test_what_is_wrong_is_said(text, zone, why):
+def test_errors_are_reported(text, zone, why):
     with pytest.raises(InvalidArgument, match=why):
         parse_schedule(text, zone)

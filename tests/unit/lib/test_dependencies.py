@@ -57,13 +57,13 @@ def test_packages_are_named_once():
     assert make_install_command([dependencies.GIT], "") == []
 
 
-def test_what_no_engine_runs_without_is_packaged_everywhere():
+def test_required_dependencies_are_packaged_for_every_distribution():
     assert all(
         set(need.packages) == {"apt", "dnf", "apk"} for need in DEPENDENCIES if need.required
     )
 
 
-def test_the_setup_script_installs_what_is_basic():
+def test_the_setup_script_installs_the_basic_dependencies():
     script = (ROOT / "scripts/setup").read_text()
     listed = re.search(r"^packages=\(([^)]*)\)$", script, re.MULTILINE)[1].split()
     assert set(listed) == set(list_packages([need for need in DEPENDENCIES if need.basic], "apt"))
@@ -76,7 +76,7 @@ def test_documents_name_every_package():
             assert re.search(rf"\b{re.escape(name)}\b", guide), f"{of_family}: {name}"
 
 
-def test_a_program_that_the_file_brings_comes_before_the_machines(tmp_path, monkeypatch):
+def test_a_bundled_program_takes_precedence_over_the_host_program(tmp_path, monkeypatch):
     monkeypatch.setattr("sys.prefix", str(tmp_path))
     brought = tmp_path / "libexec/sampan/git"
     brought.parent.mkdir(parents=True)

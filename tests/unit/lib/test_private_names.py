@@ -31,7 +31,7 @@ def run_python(code):
         "import json, _json; _json.make_encoder = lambda: None",
     ],
 )
-def test_json_does_without_the_accelerator(change):
+def test_json_works_without_the_c_accelerator(change):
     assert run_python(change + JSON) == "fine\n"
 
 

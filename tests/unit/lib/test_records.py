@@ -18,7 +18,7 @@ class Counter(LightRecord):
     count: int = 0
 
 
-def test_fields_are_given_by_place_or_name_and_have_defaults():
+def test_fields_are_given_by_position_or_keyword_and_have_defaults():
     assert (Point(1).x, Point(1).y, Point(y=3, x=1).y) == (1, 2, 3)
     assert Named(x=1, name="a").name == "a"
     assert list_field_defaults(Named) == [("x", None), ("y", 2), ("name", "")]
@@ -34,7 +34,7 @@ def test_wrong_fields_are_refused(values, more):
         Point(*values, **more)
 
 
-def test_places_are_refused_where_only_names_count():
+def test_positional_arguments_are_refused_for_keyword_only_records():
     with pytest.raises(TypeError):
         Named(1)
 
@@ -45,7 +45,7 @@ def test_equal_values_are_equal_and_hash_alike():
     assert Point(1) != Named(x=1)
 
 
-def test_frozen_ones_stay_and_others_change_in_their_fields_alone():
+def test_frozen_records_are_immutable_and_others_accept_only_declared_fields():
     with pytest.raises(AttributeError):
         Point(1).x = 2
     counter = Counter()

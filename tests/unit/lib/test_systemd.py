@@ -16,7 +16,7 @@ def test_the_state_reaches_the_socket(tmp_path, monkeypatch, bound, named):
         assert listener.recv(100) == b"READY=1"
 
 
-def test_nobody_there_is_no_failure(tmp_path, monkeypatch, caplog):
+def test_a_missing_notify_socket_is_not_an_error(tmp_path, monkeypatch, caplog):
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     notify("READY=1")
     assert not caplog.records

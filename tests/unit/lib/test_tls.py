@@ -36,7 +36,7 @@ def shake_hands(client, server):
             ends.remove(end)
 
 
-def test_a_ca_without_key_usage_will_do_whatever_pythons_default_is(files, monkeypatch):
+def test_a_ca_without_key_usage_is_accepted_regardless_of_python_defaults(files, monkeypatch):
     plain = ssl.create_default_context
 
     def strict(*words, **named):

@@ -3,7 +3,7 @@
 from sampan.lib.workdir import find_current_directory, make_absolute
 
 
-def test_a_folder_keeps_the_name_by_which_it_was_reached(tmp_path, monkeypatch):
+def test_a_directory_keeps_the_name_by_which_it_was_reached(tmp_path, monkeypatch):
     (tmp_path / "releases" / "2").mkdir(parents=True)
     (tmp_path / "current").symlink_to("releases/2")
     monkeypatch.chdir(tmp_path / "current")
@@ -12,7 +12,7 @@ def test_a_folder_keeps_the_name_by_which_it_was_reached(tmp_path, monkeypatch):
     assert make_absolute("../x") == str(tmp_path / "x")
 
 
-def test_a_stale_word_of_the_shell_counts_for_nothing(tmp_path, monkeypatch):
+def test_a_stale_pwd_environment_variable_is_ignored(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for said in ("/", "/nowhere", "relative", ""):
         monkeypatch.setenv("PWD", said)

@@ -13,7 +13,7 @@ def mounted(monkeypatch):
     return mounts
 
 
-def test_what_a_container_has_left_open_is_mounted_once(tmp_path, mounted):
+def test_hierarchies_left_unmounted_in_a_container_are_mounted_once(tmp_path, mounted):
     root = tmp_path / "cgroup"
     memberships = tmp_path / "memberships"
     for name in ("cpu", "net_cls,net_prio", "own"):

@@ -7,7 +7,7 @@ def operations(layout):
     return [(entry.major, entry.minor, entry.operation, entry.value) for entry in entries]
 
 
-def test_the_words_for_reading_and_writing_are_dockerds_of_each_version(tmp_path):
+def test_read_and_write_op_names_match_dockerd_for_each_cgroup_version(tmp_path):
     group = tmp_path / "a"
     group.mkdir()
     (group / "io.stat").write_text("8:0 rbytes=5 wbytes=6 rios=1 wios=2 dbytes=0 dios=0\n")

@@ -32,7 +32,7 @@ def test_the_version_is_seen_from_the_mounts(text, version, docker):
     assert layout.docker_version == docker
 
 
-def test_joint_controllers_share_a_folder():
+def test_joint_controllers_share_a_directory():
     layout = CgroupLayout.detect(HYBRID)
     assert str(layout.find_directory("/a/b", "cpuacct")) == "/sys/fs/cgroup/cpu,cpuacct/a/b"
     assert str(layout.find_directory("/a/b", "memory")) == "/sys/fs/cgroup/memory/a/b"
@@ -50,7 +50,7 @@ def test_oom_kills_are_counted_in_different_files():
     assert str(CgroupLayout.detect(V2).find_oom_file("/a")) == "/sys/fs/cgroup/a/memory.events"
 
 
-def test_version_two_counts_swap_alone():
+def test_cgroup_v2_limits_swap_separately():
     limits = CgroupLimits(memory_bytes=100, memory_swap_bytes=250, cpu_quota_us=-1, pids=-1)
     assert render_v2_settings(limits) == {
         "memory.max": "100",
@@ -64,7 +64,7 @@ def test_version_two_counts_swap_alone():
     }
 
 
-def test_version_one_takes_them_as_they_are():
+def test_cgroup_v1_takes_the_limits_unchanged():
     limits = CgroupLimits(memory_bytes=100, memory_swap_bytes=250, cpu_shares=5, cpuset_cpus="0")
     assert render_v1_settings(limits) == {
         "memory.limit_in_bytes": "100",

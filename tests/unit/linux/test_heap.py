@@ -11,7 +11,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.linux.heap import Heap, find_trim
 
 
-async def test_memory_is_given_back_once_after_work():
+async def test_memory_is_released_once_after_work():
     trims = []
     spent = [1.0]
     heap = Heap(lambda: trims.append(spent[0]), Workers(1), lambda: spent[0])
@@ -21,11 +21,11 @@ async def test_memory_is_given_back_once_after_work():
     assert trims == [1.0, 6.1]
 
 
-async def test_a_c_library_without_it_is_left_alone():
+async def test_a_c_library_without_malloc_trim_is_tolerated():
     await Heap(None, Workers(1), lambda: 9.0).trim_if_due()
 
 
-def test_this_machine_s_c_library_takes_the_call():
+def test_the_host_c_library_accepts_the_call():
     trim = find_trim()
     assert (trim is not None) == (platform.libc_ver()[0] == "glibc")
     assert trim is None or trim() in {0, 1}

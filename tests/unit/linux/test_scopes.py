@@ -21,7 +21,7 @@ UNIFIED = CgroupLayout(CgroupVersion.V2, {}, None)
         ("-.slice", "/docker-1f.scope"),
     ],
 )
-def test_a_scope_lies_where_its_slice_says(slice_name, path):
+def test_the_path_of_a_scope_follows_its_slice(slice_name, path):
     assert is_slice(slice_name)
     assert make_scope_path(slice_name, "1f") == path
     assert is_scope(path)
@@ -35,7 +35,7 @@ def test_other_parents_are_paths(parent):
 
 
 @pytest.mark.parametrize("path", ["/sampan/1f", "/web.slice/1f"])
-def test_a_group_of_the_engine_is_called_by_its_path(path):
+def test_an_engine_cgroup_is_identified_by_its_path(path):
     assert not is_scope(path)
     assert format_cgroups_path(path) == path
     assert parse_cgroups_path(path) == path

@@ -5,7 +5,7 @@ import pytest
 from sampan.linux.sysctl import ensure_sysctl, open_sysctl_directory, read_sysctl, write_sysctl
 
 
-def test_a_folder_s_other_path_has_the_same_settings():
+def test_a_directory_s_other_path_has_the_same_settings():
     with open_sysctl_directory("net/ipv4/conf") as folder:
         value = read_sysctl(f"{folder}/lo/arp_notify")
         assert value == read_sysctl("net/ipv4/conf/lo/arp_notify")

@@ -10,7 +10,7 @@ def seen(tree):
     return changed
 
 
-def test_files_in_folders_old_and_new_are_told(tmp_path):
+def test_files_in_existing_and_new_directories_are_reported(tmp_path):
     (tmp_path / "old").mkdir()
     with TreeWatch([tmp_path], lambda _path: False) as tree:
         (tmp_path / "old" / "a").write_text("x")
@@ -23,7 +23,7 @@ def test_files_in_folders_old_and_new_are_told(tmp_path):
         assert seen(tree) == {tmp_path / "new" / "b"}
 
 
-def test_skipped_folders_are_not_looked_at(tmp_path):
+def test_skipped_directories_are_not_watched(tmp_path):
     (tmp_path / "skipped").mkdir()
     with TreeWatch([tmp_path], lambda path: path.name == "skipped") as tree:
         (tmp_path / "skipped" / "a").write_text("x")

@@ -58,7 +58,7 @@ def test_group_and_stream_are_made_and_lines_arrive(aws, client, endpoint):
     assert texts(client, "made") == ["one", '"twö"', "x" * 100_000]
 
 
-def test_a_stream_that_is_there_is_used_and_one_that_vanished_made_again(aws, client, endpoint):
+def test_an_existing_stream_is_reused_and_a_deleted_stream_is_recreated(aws, client, endpoint):
     client.create_log_group(logGroupName="mine")
     client.create_log_stream(logGroupName="mine", logStreamName="s-box")
     running = aws(endpoint, "mine", tag="s-{{.Name}}")
@@ -94,7 +94,7 @@ def test_lines_up_to_the_next_date_are_one_event(aws, client, endpoint, options)
 
 
 @pytest.mark.parametrize(("most", "batches"), [("20000", [10_000, 1]), ("6000", [6000, 4001])])
-def test_batches_stay_within_what_the_service_takes(aws, most, batches):
+def test_batches_respect_the_service_limits(aws, most, batches):
     with HttpReceiver() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         aws(url, "g", awslogs_max_buffered_events=most).finish(b"x\n" * 10_001)

@@ -86,7 +86,7 @@ def test_records_have_dockers_fields(fluentd, receiver, fine):
     assert second[2]["log"] == "\ufffd" * 300
 
 
-def test_pieces_of_a_long_line_say_so(fluentd, receiver):
+def test_chunks_of_a_long_line_are_marked_as_partial(fluentd, receiver):
     running = fluentd()
     running.write(b"x" * 20_000 + b"\n")
     running.until(lambda: len(messages(receiver.data)) == 2)
@@ -98,7 +98,7 @@ def test_pieces_of_a_long_line_say_so(fluentd, receiver):
     assert first["log"] + last["log"] == "x" * 20_000
 
 
-def test_over_tls_the_machines_roots_count(start, certificate, monkeypatch):
+def test_tls_uses_the_system_root_cas(start, certificate, monkeypatch):
     monkeypatch.setenv("SSL_CERT_FILE", certificate[0])
     with StreamReceiver(context=certificate[1]) as receiver:
         running = start("fluentd", fluentd_address=f"tls://localhost:{receiver.address[1]}")
@@ -106,7 +106,7 @@ def test_over_tls_the_machines_roots_count(start, certificate, monkeypatch):
         running.until(lambda: messages(receiver.data))
 
 
-def test_what_was_not_acknowledged_is_sent_again(start):
+def test_unacknowledged_records_are_sent_again(start):
     def accept(count, answers):
         with listener.accept()[0] as client:
             data = b""
@@ -131,7 +131,7 @@ def test_what_was_not_acknowledged_is_sent_again(start):
         running.finish()
 
 
-def test_a_peer_that_does_not_answer_in_time_is_given_up_for_a_new_connection(fluentd, receiver):
+def test_a_peer_timeout_causes_a_reconnect(fluentd, receiver):
     running = fluentd(
         fluentd_request_ack="true", fluentd_read_timeout="50ms", fluentd_retry_wait="10ms"
     )

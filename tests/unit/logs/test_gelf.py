@@ -61,7 +61,7 @@ def test_a_message_larger_than_a_datagram_is_sent_in_chunks(start, datagrams):
     assert message["short_message"] == text
 
 
-def test_over_tcp_a_zero_ends_a_message(start):
+def test_tcp_messages_are_null_terminated(start):
     with StreamReceiver() as receiver:
         running = start("gelf", gelf_address=f"tcp://127.0.0.1:{receiver.address[1]}")
         running.write(b"one\ntwo\n")

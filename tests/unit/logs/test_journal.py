@@ -51,7 +51,7 @@ def test_messages_of_all_shapes(fields, line):
     assert parse_entry(entry(**fields))[0].line == line
 
 
-def test_errors_have_their_priority_and_rubbish_is_passed_over():
+def test_errors_have_their_priority_and_malformed_entries_are_skipped():
     assert parse_entry(entry(PRIORITY="3"))[0].stream == "stderr"
     for line in (b"rubbish\n", b"{}\n", entry(MESSAGE=7), entry(__REALTIME_TIMESTAMP="x")):
         assert parse_entry(line) is None
@@ -72,7 +72,7 @@ async def read(journal, **options):
     return [record.line async for batch in journal.read(ID, **options) for record in batch]
 
 
-def test_it_is_asked_for_no_more_than_is_wanted(stub, tmp_path):
+def test_journalctl_is_queried_only_for_the_requested_entries(stub, tmp_path):
     journal = stub(f"sys.stdout.buffer.write({entry()!r} * 1200)")
     records = asyncio.run(read(journal, tail=5, since_ns=1_500_000_000, until_ns=9_000_000_000))
     assert len(records) == 1200
@@ -80,7 +80,7 @@ def test_it_is_asked_for_no_more_than_is_wanted(stub, tmp_path):
     assert (tmp_path / "asked").read_text().endswith(asked)
 
 
-def test_what_journalctl_complains_of_is_told(stub):
+def test_journalctl_errors_are_reported(stub):
     with pytest.raises(JournalFailed, match="no such journal"):
         asyncio.run(read(stub("sys.exit('no such journal')")))
     with pytest.raises(NoJournal, match="does not support reading"):

@@ -39,7 +39,7 @@ def journal(start, datagrams, tmp_path):
     )
 
 
-def test_fields_are_dockers_and_the_chosen_ones_in_the_journals_spelling():
+def test_fields_match_docker_and_selected_attributes_use_journal_naming():
     options = {"labels": "com.x/y,-_", "env": "STAGE", "tag": "t-{{.Name}}"}
     assert make_settings(options, replace(FACTS, labels={"com.x/y": "2", "-_": "x"}))["fields"] == {
         "CONTAINER_ID": "0123456789ab",
@@ -53,7 +53,7 @@ def test_fields_are_dockers_and_the_chosen_ones_in_the_journals_spelling():
     }
 
 
-def test_entries_have_a_priority_and_values_with_newlines_are_counted(journal):
+def test_entries_have_a_priority_and_values_with_newlines_are_length_prefixed(journal):
     running, receiver = journal(LABEL="a\nb=c")
     running.write(b"out\n")
     running.write(b"err\n", "stderr")
@@ -63,7 +63,7 @@ def test_entries_have_a_priority_and_values_with_newlines_are_counted(journal):
     ]
 
 
-def test_pieces_of_a_long_line_say_so(journal):
+def test_chunks_of_a_long_line_are_marked_as_partial(journal):
     running, receiver = journal(CONTAINER_NAME="box")
     running.write(b"x" * 40_000 + b"\nshort\n")
     *pieces, short = map(entry, receive(receiver, 4))

@@ -70,7 +70,7 @@ def test_lines_that_are_written_during_a_read_are_not_part_of_it(path, options, 
     assert numbers(batch) == list(range(100 - (tail or 100), 100))
 
 
-def test_streams_and_times_select(path):
+def test_records_are_filtered_by_stream_and_time(path):
     write_timed(path, 10, 1)
     assert numbers(read(path, stderr=False)) == [0, 2, 4, 6, 8]
     assert numbers(read(path, stdout=False, tail=3)) == [7, 9]
@@ -102,7 +102,7 @@ def test_no_log_has_no_records(path):
     assert read(path, tail=3) == []
 
 
-def test_attributes_come_along(path):
+def test_attributes_are_included(path):
     log = LogFile(str(path), attrs='{"tag":"t"}')
     log.write("stdout", b"1\n")
     assert [record.attrs for record in read(path)] == [{"tag": "t"}]
@@ -128,7 +128,7 @@ def gather(path, writer=lambda: asyncio.sleep(0), **options):
 
 @pytest.mark.parametrize("rotation", ROTATIONS)
 @pytest.mark.parametrize(("tail", "first"), [(None, 0), (0, 40), (4, 36)])
-def test_follow_goes_on_without_loss_or_doubling(path, rotation, tail, first):
+def test_follow_continues_without_loss_or_duplicates(path, rotation, tail, first):
     write(path, 40, **rotation)
 
     async def writer():
@@ -186,7 +186,7 @@ def test_a_follower_slower_than_the_rotation_misses_nothing(path, max_files, com
 
 
 @pytest.mark.parametrize("sweep", [gather, partial(write, count=100, **MANY_FILES)])
-def test_what_a_killed_follower_kept_goes_with_the_next_follower_or_rotation(path, sweep):
+def test_files_of_a_killed_follower_are_removed_by_the_next_follower_or_rotation(path, sweep):
     write(path, 3)
     folder = path.with_name(f"{path.name}.follower-dead")
     folder.mkdir()

@@ -21,7 +21,7 @@ def numbers(receiver, count):
     return [int(message.split()[-1]) for message in receive(receiver, count)]
 
 
-def test_lines_wait_for_a_receiver_through_runs_and_senders(syslog, datagrams, tmp_path):
+def test_queued_lines_survive_container_and_sender_restarts(syslog, datagrams, tmp_path):
     running = syslog(buffer_bytes=4000)
     for number in range(50):
         running.write(b"%d\n" % number)
@@ -39,7 +39,7 @@ def test_lines_wait_for_a_receiver_through_runs_and_senders(syslog, datagrams, t
     running.until(lambda: not running.folder.exists())
 
 
-def test_what_a_power_cut_tore_is_passed_over(syslog, datagrams, tmp_path):
+def test_records_torn_by_a_power_cut_are_skipped(syslog, datagrams, tmp_path):
     running = syslog()
     running.stop_sender()
     running.write(b"1\n")
@@ -54,7 +54,7 @@ def test_what_a_power_cut_tore_is_passed_over(syslog, datagrams, tmp_path):
     assert numbers(receiver, 2) == [1, 2]
 
 
-def test_a_receiver_that_comes_back_gets_what_waited(start):
+def test_a_recovered_receiver_gets_the_queued_lines(start):
     with StreamReceiver() as receiver:
         running = start("syslog", syslog_address=f"tcp://127.0.0.1:{receiver.address[1]}")
         running.write(b"one\n")
@@ -66,7 +66,7 @@ def test_a_receiver_that_comes_back_gets_what_waited(start):
     assert b"one" not in receiver.data
 
 
-async def test_a_receiver_s_end_is_seen_before_the_loop_has_read_it():
+async def test_a_receiver_disconnect_is_detected_before_the_loop_reads_it():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         settings = {"network": "tcp", "host": "127.0.0.1", "port": listener.getsockname()[1]}
         destination = SocketDestination(settings, print)
@@ -85,7 +85,7 @@ def fill(running):
     raise AssertionError("the queue has no limit")
 
 
-def test_a_full_queue_holds_the_container_until_there_is_room(syslog, datagrams, tmp_path):
+def test_a_full_queue_blocks_the_container_until_there_is_space(syslog, datagrams, tmp_path):
     running = syslog(buffer_bytes=4000)
     count = fill(running)
     assert numbers(datagrams(tmp_path / "s"), count) == list(range(count))
@@ -93,7 +93,7 @@ def test_a_full_queue_holds_the_container_until_there_is_room(syslog, datagrams,
     assert FULL not in running.reports
 
 
-def test_a_receiver_that_is_away_holds_the_container_only_for_a_while(
+def test_an_unreachable_receiver_blocks_the_container_only_for_a_limited_time(
     syslog, datagrams, tmp_path, monkeypatch
 ):
     monkeypatch.setattr(logqueue, "STALL_S", 0.05)
@@ -109,7 +109,7 @@ def test_a_receiver_that_is_away_holds_the_container_only_for_a_while(
     assert numbers(receiver, 1) == [7]
 
 
-def test_non_blocking_drops_what_the_queue_has_no_room_for(syslog, datagrams, tmp_path):
+def test_non_blocking_mode_drops_lines_when_the_queue_is_full(syslog, datagrams, tmp_path):
     running = syslog(buffer_bytes=4000, drops=True)
     for number in range(500):
         running.write(b"%d\n" % number)
@@ -120,7 +120,7 @@ def test_non_blocking_drops_what_the_queue_has_no_room_for(syslog, datagrams, tm
 
 
 @pytest.mark.parametrize(("limit", "value"), [("RETENTION_S", 0), ("MIN_FREE_BYTES", 1 << 62)])
-def test_an_ended_containers_lines_do_not_wait_for_ever(syslog, monkeypatch, limit, value):
+def test_lines_of_an_exited_container_are_not_queued_forever(syslog, monkeypatch, limit, value):
     monkeypatch.setattr(sender, limit, value)
     running = syslog()
     running.finish(b"last")

@@ -34,7 +34,7 @@ def splunk(start):
         ("raw", 'box app=web {"a": 1}'),
     ],
 )
-def test_events_have_dockers_forms(splunk, form, expected):
+def test_event_formats_match_docker(splunk, form, expected):
     with HttpReceiver() as receiver:
         running = splunk(
             receiver, splunk_format=form, splunk_index="main", labels="app", tag="{{.Name}}"
@@ -49,7 +49,7 @@ def test_events_have_dockers_forms(splunk, form, expected):
     assert headers["Host"] == f"127.0.0.1:{receiver.port}"
 
 
-def test_only_what_everybody_reads_as_json_is_embedded(splunk):
+def test_only_strictly_valid_json_is_embedded(splunk):
     with HttpReceiver() as receiver:
         running = splunk(receiver, splunk_format="json", tag="")
         lines = [b"NaN", b'{"a": 1', b"2 3", b" [1.50] ", b"[" * 100_000, b"text"]
@@ -76,7 +76,9 @@ def test_events_come_in_batches_compressed_if_wanted(splunk):
 
 
 @pytest.mark.parametrize(("every_s", "batches"), [(0.01, [1, 1]), (600, [2])])
-def test_lines_wait_for_company_until_the_interval_or_the_container_ends(splunk, every_s, batches):
+def test_lines_are_batched_until_the_interval_elapses_or_the_container_exits(
+    splunk, every_s, batches
+):
     with HttpReceiver() as receiver:
         running = splunk(receiver, {"every_s": every_s})
         running.write(b"one\n")
@@ -85,7 +87,7 @@ def test_lines_wait_for_company_until_the_interval_or_the_container_ends(splunk,
     assert [len(events(body.decode())) for _, _, body in receiver.requests] == batches
 
 
-def test_a_busy_collector_is_asked_again_and_a_refusal_is_final(splunk):
+def test_a_busy_collector_is_retried_and_a_refusal_is_final(splunk):
     with HttpReceiver(503, 503, 400, answer=b"busy" + b"." * 1_000_000) as receiver:
         running = splunk(receiver)
         running.finish(b"one\n")
@@ -95,7 +97,7 @@ def test_a_busy_collector_is_asked_again_and_a_refusal_is_final(splunk):
 
 
 @pytest.mark.parametrize("name", ["localhost", "other"])
-def test_over_tls_certificate_and_name_count(splunk, certificate, name):
+def test_tls_verifies_the_certificate_and_hostname(splunk, certificate, name):
     receiver = HttpReceiver()
     receiver.server.socket = certificate[1].wrap_socket(
         receiver.server.socket, server_side=True, do_handshake_on_connect=False

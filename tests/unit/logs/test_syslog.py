@@ -45,7 +45,7 @@ def test_facilities(text, number):
         ("rfc5424micro", rf"<30>1 {NEW}\.\d{{6}}{ZONE} {HOST} tag {PID} tag - hello\n"),
     ],
 )
-def test_messages_have_dockers_forms(start, datagrams, tmp_path, form, pattern):
+def test_message_formats_match_docker(start, datagrams, tmp_path, form, pattern):
     receiver = datagrams(tmp_path / "s")
     start("syslog", syslog_address=f"unix://{tmp_path}/s", syslog_format=form, tag="tag").finish(
         b"hello\n"
@@ -53,7 +53,7 @@ def test_messages_have_dockers_forms(start, datagrams, tmp_path, form, pattern):
     assert re.fullmatch(pattern, receiver.recv(999).decode())
 
 
-def test_stderr_is_an_error_and_the_facility_counts(start, datagrams, tmp_path):
+def test_stderr_has_error_severity_and_the_facility_is_applied(start, datagrams, tmp_path):
     receiver = datagrams(tmp_path / "s")
     paths = [str(tmp_path / "nosuch"), str(tmp_path / "s")]
     running = start("syslog", {"paths": paths}, syslog_facility="local0")
@@ -84,7 +84,7 @@ def test_over_a_stream_a_message_is_a_line(start, tmp_path, network):
 
 
 @pytest.mark.parametrize("trust", ["ca_cert", "skip_verify", ""])
-def test_over_tls_messages_are_counted_and_the_certificate_is_checked(start, certificate, trust):
+def test_tls_uses_octet_counting_and_verifies_the_certificate(start, certificate, trust):
     options = {f"syslog_tls_{trust}": certificate[0]} if trust else {}
     with StreamReceiver(context=certificate[1]) as receiver:
         address = f"tcp+tls://localhost:{receiver.address[1]}"

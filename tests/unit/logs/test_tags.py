@@ -45,7 +45,7 @@ def test_templates_that_go_refuses_are_refused(template):
     assert "log-tag" in failure.value.message
 
 
-def test_attributes_are_chosen_labels_variables_and_a_tag():
+def test_attributes_are_selected_labels_env_vars_and_a_tag():
     options = {"labels": "a,nosuch", "env-regex": "^X", "tag": "{{.Name}}/{{.ID}}"}
     assert build_attributes(options, FACTS) == {"a": "1", "X1": "x", "tag": "box/0123456789ab"}
 

@@ -39,7 +39,7 @@ def test_addresses_count_up_and_leave_out_network_and_broadcast():
         addresses.allocate()
 
 
-def test_released_address_rests_then_is_the_lowest_again():
+def test_a_released_address_is_reused_after_a_cooldown():
     clock = Clock()
     addresses = pool(clock=clock)
     first = addresses.allocate()
@@ -65,7 +65,7 @@ def test_container_gets_its_last_address_again_whatever_others_did():
     assert addresses.allocate("app") == third + 1
 
 
-def test_resting_addresses_are_used_when_nothing_else_is_left():
+def test_addresses_in_cooldown_are_used_when_nothing_else_is_left():
     clock = Clock()
     addresses = pool(clock=clock)
     taken = [addresses.allocate() for _ in range(6)]
@@ -75,7 +75,7 @@ def test_resting_addresses_are_used_when_nothing_else_is_left():
     assert [addresses.allocate(), addresses.allocate()] == [taken[4], taken[1]]
 
 
-def test_claim_takes_a_resting_address_at_once_but_not_a_used_one():
+def test_claim_takes_an_address_in_cooldown_but_not_one_in_use():
     addresses = pool()
     address = addresses.allocate()
     with pytest.raises(AddressInUse, match="Address already in use"):
@@ -86,7 +86,7 @@ def test_claim_takes_a_resting_address_at_once_but_not_a_used_one():
         addresses.reserve(ip_address("10.0.0.7"))
 
 
-def test_range_narrows_allocation_not_claims_and_what_lies_outside_is_not_given_again():
+def test_a_range_limits_allocation_not_claims_and_outside_addresses_are_not_reused():
     addresses = pool("10.0.0.0/24", ip_range=ip_network("10.0.0.64/30"))
     addresses.reserve(ip_address("10.0.0.9"))
     addresses.release(ip_address("10.0.0.9"), "app")
@@ -135,7 +135,7 @@ WRONG_POOLS = {
 
 
 @pytest.mark.parametrize(("reason", "asked"), WRONG_POOLS.items())
-def test_wrong_pools_are_told_in_dockers_words(asked, reason):
+def test_invalid_pools_are_reported_with_docker_messages(asked, reason):
     assert check_pool(asked, ipv6=True) == [f"invalid {reason}"]
 
 
@@ -147,11 +147,11 @@ def test_wrong_pools_are_told_in_dockers_words(asked, reason):
         Pool("fd00:1::/64", ip_range="fd00:1::0/96"),  # its own spelling
     ],
 )
-def test_right_pools_pass(pool):
+def test_valid_pools_are_accepted(pool):
     assert check_pool(pool, ipv6=True) == []
 
 
-def test_ipv6_pools_are_not_looked_at_while_ipv6_is_off():
+def test_ipv6_pools_are_ignored_while_ipv6_is_off():
     assert check_pool(Pool("fd00:1::/64", "fd00:2::1"), ipv6=False) == []
 
 
@@ -177,7 +177,7 @@ def test_free_subnet_is_found_among_thousands_and_between_larger_ones():
     assert str(choose_subnet([("10.0.0.0/8", 24)], taken, length=28)) == "10.0.2.16/28"
 
 
-def test_full_pools_are_left_for_the_next():
+def test_exhausted_pools_are_skipped():
     pools = [("10.0.0.0/24", 25), ("10.1.0.0/24", 25)]
     taken = [ip_network("10.0.0.0/25"), ip_network("10.0.0.128/25")]
     assert str(choose_subnet(pools, taken)) == "10.1.0.0/25"

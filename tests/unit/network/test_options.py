@@ -49,19 +49,19 @@ UNPARSED = "failed to parse {option} value: {value}"
         (OPTION_DEFAULT, "true", "label {option} is for internally created"),
     ],
 )
-def test_wrong_values_are_told_in_dockers_words(option, value, said):
+def test_invalid_values_are_reported_with_docker_messages(option, value, said):
     with pytest.raises(InvalidArgument) as failure:
         check_options(NetworkSpec("n", options={option: value}))
     assert failure.value.message.startswith(said.format(option=option, value=value))
 
 
-def test_what_a_driver_does_not_know_is_ignored():
+def test_unknown_driver_options_are_ignored():
     options = {OPTION_MTU: "1400", OPTION_ICC: "F", OPTION_MACVLAN_MODE: "odd", "foo": "bar"}
     check_options(NetworkSpec("n", options=options))
     check_options(NetworkSpec("n", driver="macvlan", options={OPTION_ICC: "maybe"}))
 
 
-def test_gateway_modes_that_are_not_built_are_refused():
+def test_unimplemented_gateway_modes_are_refused():
     check_options(NetworkSpec("n", options={OPTION_GATEWAY_MODES[0]: "nat"}))
     with pytest.raises(Unsupported, match="only nat and isolated are supported"):
         check_options(NetworkSpec("n", options={OPTION_GATEWAY_MODES[1]: "routed"}))
@@ -75,7 +75,7 @@ def test_isolated_gateways_are_for_internal_networks():
 
 
 @pytest.mark.parametrize("option", OPTION_ADVERTISE)
-def test_what_has_no_effect_is_refused_by_name(option):
+def test_options_without_effect_are_refused_by_name(option):
     with pytest.raises(Unsupported, match=option):
         check_options(NetworkSpec("n", options={option: "3"}))
 

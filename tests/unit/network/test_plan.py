@@ -42,13 +42,13 @@ def plan(ours=(), host=(), bridges=None, **asked):
     )
 
 
-def test_what_is_left_open_is_chosen_around_host_and_other_networks():
+def test_unspecified_subnets_avoid_the_host_and_other_networks():
     network = plan(ours=["10.80.0.0/24"], host=["10.80.1.0/28"])
     assert network.pools == (Pool("10.80.2.0/24", "10.80.2.1"),)
     assert network.bridge_name == f"br-{network.id[:12]}"
 
 
-def test_what_was_asked_for_is_kept():
+def test_requested_values_are_kept():
     network = plan(pools=(Pool("10.1.0.0/24", "10.1.0.7"),), options={OPTION_BRIDGE_NAME: "mine"})
     assert network.pools == (Pool("10.1.0.0/24", "10.1.0.7"),)
     assert network.bridge_name == "mine"
@@ -61,7 +61,7 @@ def test_a_size_alone_is_a_free_subnet_of_that_size():
     assert (six.subnet[:2], six.subnet[-3:]) == ("fd", "/56")
 
 
-def test_subnets_get_their_usual_spelling():
+def test_subnets_are_normalized():
     assert plan(enable_ipv6=True, pools=(Pool("FD00:0::/64"),)).pools[1].subnet == "fd00::/64"
 
 
@@ -98,25 +98,25 @@ def test_impossible_networks_are_refused(asked, kind):
         plan(**asked)
 
 
-def test_two_networks_have_not_the_same_bridge():
+def test_two_networks_cannot_share_a_bridge():
     with pytest.raises(Denied, match=r"conflicts with network abc \(mine\): networks have same"):
         plan(bridges={"mine": "abc"}, options={OPTION_BRIDGE_NAME: "mine"})
 
 
-def test_macvlan_hangs_on_its_parent_or_on_a_device_of_its_own():
+def test_macvlan_attaches_to_its_parent_or_to_its_own_dummy_device():
     lan = plan(driver="macvlan", options={OPTION_PARENT: "eth0.7"})
     assert (lan.bridge_name, lan.has_egress, lan.user_defined) == ("eth0.7", True, True)
     alone = plan(driver="macvlan", pools=(Pool("10.0.0.0/24"), Pool("10.0.1.0/24")))
     assert (alone.bridge_name, alone.has_egress) == (f"dm-{alone.id[:12]}", False)
 
 
-def test_ipv6_subnet_without_ipv6_stays_unused():
+def test_an_ipv6_subnet_is_unused_while_ipv6_is_off():
     network = plan(ours=["fd00:9::/64"], pools=(Pool("fd00:9::/64"),))
     assert network.pools[1] == Pool("fd00:9::/64")
     assert network.enabled_pools == network.pools[:1]
 
 
-def test_subnets_of_ours_must_not_overlap_those_of_the_host_may():
+def test_subnets_may_overlap_host_subnets_but_not_other_networks():
     asked = (Pool("10.0.0.0/24"),)
     assert plan(pools=asked, host=["10.0.0.0/8"]).pools[0].subnet == "10.0.0.0/24"
     with pytest.raises(Denied, match="Pool overlaps"):
@@ -132,7 +132,7 @@ def test_names_are_unique_and_only_in_user_defined_networks():
     assert list_dns_names(DEFAULT, "a" * 64, "web", [], "") == ()
 
 
-def test_all_reasons_against_a_request_are_told():
+def test_all_validation_errors_of_a_request_are_reported():
     check_request(USER, EndpointRequest("i", ("x",), "10.0.0.9", mac="02:00:00:00:00:01"))
     with pytest.raises(InvalidArgument) as failure:
         check_request(USER, EndpointRequest("i", ipv4="10.0.1.9", mac="nosense"))
@@ -155,7 +155,7 @@ def test_lowest_free_interface_and_best_gateway():
     assert find_gateway_endpoint([dead_end]) is None
 
 
-def test_each_ip_version_goes_its_own_best_way():
+def test_each_ip_version_selects_its_own_best_gateway():
     four = SandboxEndpoint("1", "n1", "a", interface="eth0", gateway="10.0.0.1")
     six = SandboxEndpoint("2", "n2", "b", interface="eth1", gateway6="fd00::1")
     assert list_default_routes([six, four]) == {4: ("eth0", "10.0.0.1"), 6: ("eth1", "fd00::1")}
@@ -168,7 +168,7 @@ def test_each_ip_version_goes_its_own_best_way():
     assert list_default_routes([routed]) == {4: ("eth3", "0.0.0.0")}
 
 
-def test_a_network_whose_gateway_nobody_knows_leads_outside_last():
+def test_a_network_with_an_unknown_gateway_is_the_last_choice_for_egress():
     lan = SandboxEndpoint("1", "n1", "a", outside=True)
     assert find_gateway_endpoint([lan]) is lan
     assert list_default_routes([lan]) == {}
@@ -177,14 +177,14 @@ def test_a_network_whose_gateway_nobody_knows_leads_outside_last():
 
 
 @pytest.mark.parametrize("driver", ["macvlan", "ipvlan"])
-def test_a_machine_outside_is_the_gateway_only_if_the_user_says_so(driver):
+def test_an_external_machine_is_the_gateway_only_if_configured(driver):
     pools = (Pool("10.0.0.0/24"),)
     assert plan(driver=driver, pools=pools).pools == pools
     named = (Pool("10.0.0.0/24", "10.0.0.9"),)
     assert plan(driver=driver, pools=named).pools == named
 
 
-def test_the_host_can_stay_out_of_a_bridge_network():
+def test_a_bridge_network_can_have_no_host_address():
     pools = (Pool("10.0.0.0/31"),)
     inhibited = {OPTION_INHIBIT_IPV4: "true"}
     alone = plan(internal=True, pools=pools, options=inhibited)
@@ -209,7 +209,7 @@ def test_settings_of_an_endpoint_are_checked(asked, said):
         check_request(USER, EndpointRequest("i", **asked))
 
 
-def test_nobody_joins_a_template():
+def test_a_config_only_network_cannot_be_joined():
     with pytest.raises(Denied, match="configuration-only network"):
         check_request(replace(USER, config_only=True), EndpointRequest("i"))
 

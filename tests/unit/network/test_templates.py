@@ -36,18 +36,18 @@ def test_templates_do_not_depend_on_templates():
 
 
 @pytest.mark.parametrize("field", list(SETTINGS))
-def test_settings_beside_a_template_are_refused(field):
+def test_settings_combined_with_config_from_are_refused(field):
     with pytest.raises(Denied, match="depends on a configuration network"):
         apply_template(NetworkSpec("n", config_from="base", **{field: SETTINGS[field]}), template())
 
 
 @pytest.mark.parametrize("expected", [None, LocalNetwork("id", "base", "bridge", 5)])
-def test_only_templates_can_be_taken(expected):
+def test_config_from_requires_a_config_only_network(expected):
     with pytest.raises(NotFound, match='"base" does not exist'):
         apply_template(NetworkSpec("n", config_from="base"), expected)
 
 
-def test_a_template_in_use_stays():
+def test_a_config_only_network_in_use_cannot_be_removed():
     user = LocalNetwork("id", "n", "bridge", 5, config_from="base")
     with pytest.raises(Denied, match="is in use"):
         check_unused(template(), [user])

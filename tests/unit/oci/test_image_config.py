@@ -26,7 +26,7 @@ def test_lone_strings_stand_for_lists_and_null_sets_are_sets():
     assert spec.config.ExposedPorts == {"80/tcp": {}}
 
 
-def test_members_nobody_knows_pass():
+def test_unknown_fields_are_accepted():
     assert decode({"moby.buildkit.x": [1], "config": {"Image": "x"}}) == ImageSpec()
 
 
@@ -37,7 +37,7 @@ def test_dockers_additions_survive():
     assert image_config.decode(image_config.encode(spec)) == spec
 
 
-def test_encoding_leaves_out_what_is_not_there_and_keeps_rootfs():
+def test_encoding_omits_unset_fields_and_keeps_rootfs():
     document = json.loads(image_config.encode(ImageSpec(config=ImageRunConfig(Env=["A=b"]))))
     assert document == {"config": {"Env": ["A=b"]}, "rootfs": {"type": "layers", "diff_ids": []}}
 
@@ -57,12 +57,12 @@ def test_equal_specs_have_equal_bytes_whatever_the_order_of_their_maps():
         {"config": "x"},
     ],
 )
-def test_configs_that_make_no_sense_are_refused(document):
+def test_invalid_configs_are_refused(document):
     with pytest.raises(InvalidArgument):
         decode(document)
 
 
-def test_created_is_read_as_a_moment_or_as_never():
+def test_created_is_read_as_a_timestamp_or_as_unset():
     assert decode({"created": "1970-01-01T00:00:01Z"}).created_ns == 10**9
     assert decode({"created": "yesterday"}).created_ns == 0
     assert decode({}).created_ns == 0

@@ -17,13 +17,13 @@ def parse(document, media_type=None):
 
 
 @pytest.mark.parametrize("family", [mediatypes.OCI_MANIFEST, mediatypes.DOCKER_MANIFEST])
-def test_manifests_of_both_families_are_read(family):
+def test_docker_and_oci_manifests_are_read(family):
     manifest = parse({**IMAGE, "mediaType": family, "annotations": None}, family)
     assert isinstance(manifest, Manifest)
     assert manifest.layers[0].size == 3
 
 
-def test_an_index_is_told_by_its_content():
+def test_an_index_is_recognized_by_its_content():
     entry = {**CONFIG, "platform": {"os": "linux", "architecture": "arm64", "variant": "v8"}}
     index = parse({"schemaVersion": 2, "manifests": [entry]})
     assert isinstance(index, Index)
@@ -41,7 +41,7 @@ def test_an_index_is_told_by_its_content():
         {**IMAGE, "manifests": []},  # CVE-2021-41190: both at once
     ],
 )
-def test_documents_that_make_no_sense_are_refused(document):
+def test_invalid_documents_are_refused(document):
     with pytest.raises(InvalidArgument):
         parse(document)
 
@@ -65,6 +65,6 @@ def test_schema_1_is_unsupported():
         parse({"schemaVersion": 1, "fsLayers": []})
 
 
-def test_absent_members_stay_absent_when_encoded():
+def test_absent_fields_remain_absent_when_encoded():
     document = {**IMAGE, "mediaType": mediatypes.OCI_MANIFEST}
     assert json.loads(encode(parse(document))) == document

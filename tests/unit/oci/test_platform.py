@@ -46,7 +46,7 @@ def test_users_spellings_have_one_normal_form(text, normal):
 
 
 @pytest.mark.parametrize("text", ["", "a/b/c/d", "linux//v7", "nonsense"])
-def test_what_is_no_platform_is_refused(text):
+def test_an_invalid_platform_is_refused(text):
     with pytest.raises(InvalidArgument):
         parse_platform(text)
 
@@ -91,13 +91,13 @@ def test_which_images_serve_a_platform(offered, wanted, does):
     assert is_compatible(_platform(offered), _platform(wanted)) is does
 
 
-def test_layers_in_the_index_of_a_build_cache_never_fit():
+def test_layers_in_the_index_of_a_build_cache_never_match():
     layer = Descriptor(mediaType=OCI_LAYER_GZIP, digest=f"sha256:{0:064d}", size=1)
     with pytest.raises(NotFound, match="no matching manifest"):
         select_manifest(SimpleNamespace(manifests=[layer]), parse_platform("linux/amd64"))
 
 
-def test_attestations_and_higher_variants_never_fit():
+def test_attestations_and_higher_variants_never_match():
     with pytest.raises(NotFound, match="for linux/amd64 in the manifest list entries"):
         chosen(index("unknown/unknown", "linux/s390x"), "linux/amd64")
     with pytest.raises(NotFound):

@@ -59,7 +59,7 @@ def test_malformed_names_have_dockers_messages(text, message):
         parse_reference(text)
 
 
-def test_the_default_tag_comes_only_where_nothing_is_said():
+def test_the_default_tag_is_added_only_without_a_tag_or_digest():
     assert parse_reference("a").with_default_tag().familiar == "a:latest"
     assert parse_reference("a:1").with_default_tag().familiar == "a:1"
     assert parse_reference(f"a@{DIGEST}").with_default_tag().familiar == f"a@{DIGEST}"

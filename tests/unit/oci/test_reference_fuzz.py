@@ -22,7 +22,7 @@ FEW = settings(max_examples=300)
 @example("docker.io/docker.io/a")
 @example("docker.io/reg.example/a")
 @example("docker.io/localhost/a")
-def test_parsing_what_was_written_gives_the_same(text):
+def test_formatting_and_parsing_round_trip(text):
     try:
         reference = parse_reference(text)
     except SampanError:

@@ -28,7 +28,7 @@ def choose(rule, tag, offered):
         ("minor", "16.4-bookworm", "16.10-bookworm 17.0-bookworm 16.11", "16.10-bookworm"),
     ],
 )
-def test_real_schemes_get_their_fixes_and_never_go_back(rule, tag, offered, chosen):
+def test_real_tag_schemes_get_patch_updates_and_never_downgrade(rule, tag, offered, chosen):
     assert choose(rule, tag, offered.split()) == chosen
 
 
@@ -41,7 +41,7 @@ def test_real_schemes_get_their_fixes_and_never_go_back(rule, tag, offered, chos
         ("minor", "2024.10.4-3e747d0", "2024.12.1-a0b1c2d"),
     ],
 )
-def test_a_rule_that_can_not_match_names_one_that_does(rule, tag, newer):
+def test_a_rule_that_cannot_match_suggests_one_that_does(rule, tag, newer):
     assert choose(rule, tag, [newer]) == tag
     better = diagnose_rule(rule, tag, [tag, newer]).split()[-2]
     assert choose(better, tag, [newer]) == newer
@@ -72,6 +72,6 @@ def test_the_highest_of_200_000_tags_is_found():
         ("other:1.0.0", "minor", False, ""),
     ],
 )
-def test_a_newer_tag_is_kept_or_its_loss_is_told(wanted, rule, is_kept, word):
+def test_a_newer_tag_is_kept_or_the_downgrade_is_reported(wanted, rule, is_kept, word):
     kept, text = decide_keep_update(wanted, "app:1.1.0", [rule])
     assert (kept, text.partition(" ")[0]) == (is_kept, word)

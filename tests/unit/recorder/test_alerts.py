@@ -51,18 +51,20 @@ def test_an_address_shows_no_secret(url, shown):
 
 
 @pytest.mark.parametrize("url", ["", "example.com/x", "http://", "http://a:b/", "http://a b/"])
-async def test_a_url_that_leads_nowhere_is_refused(alerts, url):
+async def test_an_unusable_url_is_refused(alerts, url):
     with pytest.raises(InvalidArgument):
         await alerts.add(AlertReceiver(url))
 
 
-async def test_the_lack_of_apprise_is_named(alerts, monkeypatch):
+async def test_missing_apprise_is_reported(alerts, monkeypatch):
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(Unsupported, match="need Apprise"):
         await alerts.add(AlertReceiver("ntfy://topic"))
 
 
-async def test_a_receiver_that_is_away_delays_no_other_and_gets_all_in_order(alerts, monkeypatch):
+async def test_an_unreachable_receiver_delays_no_other_and_gets_all_alerts_in_order(
+    alerts, monkeypatch
+):
     monkeypatch.setattr(module, "MIN_RETRY_DELAY_S", 0.01)
     with Inbox() as away, Inbox() as there:
         away.status = 302  # a redirect isn't a delivery
@@ -86,7 +88,7 @@ async def test_a_message_that_is_refused_does_not_block_the_next(alerts):
     assert [receiver.Error[:8] for receiver in await alerts.describe()] == ["HTTP 413"]
 
 
-async def test_the_heartbeat_goes_on_until_its_removal(alerts, monkeypatch):
+async def test_the_heartbeat_continues_until_it_is_removed(alerts, monkeypatch):
     monkeypatch.setattr(module, "HEARTBEAT_INTERVAL_S", 0.01)
     with Inbox() as inbox:
         await alerts.add(AlertReceiver(inbox.url, is_heartbeat=True))
@@ -97,7 +99,7 @@ async def test_the_heartbeat_goes_on_until_its_removal(alerts, monkeypatch):
     assert (set(inbox.calls), alerts.queued) == ({("GET", "/hook")}, {})
 
 
-async def test_a_damaged_list_is_named_and_never_overwritten(alerts):
+async def test_a_damaged_receiver_list_is_reported_and_never_overwritten(alerts):
     await alerts.add(AlertReceiver("http://127.0.0.1:1/"))
     alerts.path.write_text("[{")
     assert await alerts.has_receivers()

@@ -4,7 +4,7 @@ from sampan.engine.containers.run.wait import NEXT_EXIT, Waiter
 from unit.engine.containers.samples import container
 
 
-async def test_only_a_wait_that_is_answered_counts_and_not_that_of_a_detached_run(shared):
+async def test_a_run_counts_as_awaited_only_if_its_wait_returned_and_it_is_not_detached(shared):
     box = container()
     await shared["registry"].add(box)
     waiter = Waiter(**shared)

@@ -60,12 +60,12 @@ def tell(code, *, sent=None, box=BOX, is_asked=False, **status):
         ),
     ],
 )
-def test_an_end_is_told_by_what_the_engine_saw(code, given, words):
+def test_an_exit_is_classified_by_what_the_engine_observed(code, given, words):
     fact = tell(code, **given).fact
     assert fact.What + fact.Detail == words
 
 
-def test_a_kill_by_the_health_check_neither_begins_nor_ends_a_problem():
+def test_a_kill_by_the_health_check_neither_opens_nor_resolves_a_problem():
     entry = tell(137, sent=(9, 0, Cause(HEALTH_CHECK)))
     assert (entry.fact.Kind, entry.is_quiet) == ("stopped", True)
 
@@ -78,7 +78,7 @@ def test_the_crash_of_an_updates_new_container_is_left_to_the_update():
     assert (fact.Subject, fact.Kind) == ("box", "trial")
 
 
-def test_only_the_creators_labels_count():
+def test_only_labels_given_at_creation_apply():
     labels = {"org.sampan.alerts": "false", "com.docker.swarm.service.name": "db"}
     own = container(Labels=labels)
     inherited = replace(own, asked_labels=())
@@ -86,7 +86,7 @@ def test_only_the_creators_labels_count():
     assert (find_subject(inherited), tell(1, box=inherited).is_quiet) == ("box", False)
 
 
-def test_a_label_stays_text_in_a_command():
+def test_a_label_value_is_quoted_in_a_command():
     assert make_command("why", "a -f/$(id)") == "sampan why 'a -f/$(id)'"
 
 
@@ -111,7 +111,7 @@ def test_versions_get_the_shortest_names_that_differ(old, new, words):
 @pytest.mark.parametrize(
     ("down", "words"), [("true", "the service was left down"), ("", "the old version was kept")]
 )
-def test_a_failed_update_is_told_in_words_that_stay_true_after_a_good_one(down, words):
+def test_the_message_of_a_failed_update_remains_accurate_after_a_successful_one(down, words):
     event = EngineEvent("container", "update_failed", BOX.id, {"reason": "it ended", "down": down})
     entry = EventTranslator(lambda *_: None, lambda *_: False).translate(EventNote(event, BOX))
     assert entry.fact.Detail == f": it ended; {words}"

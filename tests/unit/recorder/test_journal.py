@@ -44,7 +44,7 @@ def read_files(store):
 
 
 @pytest.mark.parametrize("loop", ["one name", "random names", "random names and images"])
-def test_a_loop_of_short_containers_pushes_out_only_itself(store, loop):
+def test_a_loop_of_short_lived_containers_evicts_only_its_own_records(store, loop):
     add(store, ["shop/web"] * 50, image=b"shop")
     store.query("UPDATE subjects SET first = first - 9999")
     add(store, ["crashed at once"], image=b"other")
@@ -57,7 +57,7 @@ def test_a_loop_of_short_containers_pushes_out_only_itself(store, loop):
     assert count(store, names[-1])
 
 
-def test_age_thins_out_samples_and_ends_records(store):
+def test_old_samples_are_downsampled_and_old_records_expire(store):
     now_s = time.time()
     for age_s in (60, DAY_S, 10 * DAY_S, 31 * DAY_S, -400 * DAY_S):
         store.add_samples(now_s - age_s, {"web": [1] * 8})

@@ -27,7 +27,7 @@ async def refresh_until(recorder, count):
         await asyncio.sleep(0.02)
 
 
-async def test_a_lasting_lack_of_memory_is_a_problem_until_there_is_plenty(shared, monkeypatch):
+async def test_persistent_low_memory_is_a_problem_until_plenty_is_free(shared, monkeypatch):
     async with open_recorder(shared, calm="1s") as recorder:
         await recorder.alerts.add(AlertReceiver("http://127.0.0.1:1/"))
         monkeypatch.setattr(machine, "measure_memory", lambda: MemorySpace(GB // 10, 4 * GB))
@@ -67,7 +67,7 @@ async def test_only_a_reboot_without_a_shutdown_is_a_problem(
     assert [fact.Kind for fact in story.Facts] == facts
 
 
-async def test_a_full_disk_that_falls_silent_is_not_resolved(shared, monkeypatch):
+async def test_a_full_disk_that_stops_responding_is_not_resolved(shared, monkeypatch):
     answered = threading.Event()
     full = disks.DiskSpace(0, GB, 1.0)
     async with open_recorder(shared, calm="1s") as recorder:
@@ -123,16 +123,16 @@ async def test_a_disk_that_answers_only_with_errors_is_not_resolved(shared, monk
     assert list_titles(recorder) == [f"disk {folder} stopped answering"]
 
 
-async def test_a_disk_that_was_taken_away_with_its_folder_is_no_problem(
-    shared, monkeypatch, tmp_path
-):
+async def test_a_disk_removed_with_its_directory_is_not_a_problem(shared, monkeypatch, tmp_path):
     async with watching_second_disk(shared, monkeypatch, tmp_path / "media", "2s") as recorder:
         shutil.rmtree(tmp_path / "media")
         await refresh_for(recorder, 1.1)
     assert list_titles(recorder) == []
 
 
-async def test_a_silent_disk_that_was_mounted_later_is_a_problem(shared, monkeypatch, tmp_path):
+async def test_an_unresponsive_disk_that_was_mounted_later_is_a_problem(
+    shared, monkeypatch, tmp_path
+):
     folder = tmp_path / "media"
     find_place = disks._find_writable_mount
 

@@ -16,7 +16,7 @@ from sampan.recorder import delivery
         ("554, b'5.7.1 relay access denied'", False),
     ],
 )
-async def test_only_an_unknown_mailbox_ends_the_attempts(monkeypatch, answer, is_final):
+async def test_only_an_unknown_mailbox_stops_the_retries(monkeypatch, answer, is_final):
     async def run_apprise(*_arguments):
         return 1, f"12:00 - WARNING - Sending email failed. Reason: {{'…@…': ({answer})}}"
 
@@ -66,7 +66,7 @@ def test_recipients_that_apprise_keeps_are_accepted(rest):
     delivery._check_recipients(url)
 
 
-async def test_a_complaint_does_not_repeat_the_password(monkeypatch):
+async def test_an_error_message_does_not_include_the_password(monkeypatch):
     async def run_apprise(url, *_arguments):
         return 1, f"12:00 - ERROR - Unparseable URL {url}"
 

@@ -39,7 +39,7 @@ def make_alert(lines=(), quote="", subject="shop/web"):
     return make_message(fact, "", lines)
 
 
-def test_log_lines_and_a_checks_output_cannot_mention_link_or_reorder():
+def test_log_lines_and_check_output_cannot_inject_mentions_links_or_reordering():
     text = make_alert([HOSTILE], HOSTILE).text
     assert not re.search(r"@\w|<[!\w]|\]\(|://|\w\.test|192\.0\.2\.7|&#|\u202e", text)
     assert text.count("```") == 2
@@ -110,7 +110,7 @@ async def deliver(alerts, respond, form, *messages):  # noqa: F811
 
 
 @pytest.mark.parametrize("url", SERVICES)
-async def test_a_pasted_url_gets_what_its_service_takes(alerts, url):  # noqa: F811
+async def test_a_pasted_url_gets_the_payload_format_of_its_service(alerts, url):  # noqa: F811
     requests = []
 
     def respond(body, headers):
@@ -140,7 +140,7 @@ def test_a_stored_receiver_keeps_the_json_if_that_works(url, kind):
     assert AlertReceiver(url).kind == kind
 
 
-def test_the_json_has_the_fields_that_it_had():
+def test_the_json_payload_keeps_its_released_fields():
     sent = json.loads(alert_formats.render(alert_formats.JSON, make_alert(["@all"])).body)
     assert " ".join(sent) == "text title event kind subject time lines host id"
     assert sent["lines"] == ["@all"]
@@ -161,7 +161,7 @@ async def test_a_message_whose_log_lines_are_refused_arrives_without_them(alerts
     assert taken == ["first", "second"]
 
 
-async def test_the_services_reason_stays_in_view_without_the_token(alerts):  # noqa: F811
+async def test_the_error_of_the_service_is_shown_without_the_token(alerts):  # noqa: F811
     def respond(body, _headers):
         if b"first" in body:
             return web.json_response({"message": "s3cret-token takes no such text"}, status=400)
@@ -172,7 +172,7 @@ async def test_the_services_reason_stays_in_view_without_the_token(alerts):  # n
     assert view.Refusal == 'HTTP 400 Bad Request: {"message": "… takes no such text"}'
 
 
-async def test_what_a_service_refuses_through_apprise_holds_back_nothing(alerts):  # noqa: F811
+async def test_a_message_refused_through_apprise_blocks_no_later_messages(alerts):  # noqa: F811
     program("apprise")
     with Inbox() as inbox:
         inbox.status = 403
@@ -183,12 +183,12 @@ async def test_what_a_service_refuses_through_apprise_holds_back_nothing(alerts)
     assert "error=403" in (await alerts.describe())[0].Refusal
 
 
-async def test_a_mail_address_gets_the_form_for_mail(alerts):  # noqa: F811
+async def test_an_email_address_gets_the_email_format(alerts):  # noqa: F811
     with pytest.raises(InvalidArgument, match="mailtos://USER"):
         await alerts.add(AlertReceiver("me@example.com"))
 
 
-async def test_the_backups_webhook_keeps_its_body_waits_and_says_why(shared):
+async def test_the_backup_webhook_keeps_its_body_waits_and_reports_the_reason(shared):
     with Inbox() as inbox:
         inbox.status = 503
         async with open_recorder(shared, inbox.url) as recorder:

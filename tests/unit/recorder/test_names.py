@@ -39,7 +39,7 @@ async def test_a_service_comes_before_a_problem_that_is_named_after_it(shared):
         assert resolve_subject(recorder.journal.store, (), "web") == "shop/web"
 
 
-async def test_a_projects_story_begins_with_its_problem_and_has_all_its_facts(shared):
+async def test_a_project_timeline_begins_with_its_problem_and_has_all_its_facts(shared):
     async with open_recorder(shared) as recorder:
         await record(recorder)
         story = await recorder.open_timelines().build("shop/")

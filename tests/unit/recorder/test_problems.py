@@ -27,7 +27,7 @@ def make_problems(*kinds):
     return problems
 
 
-def test_a_crash_loop_is_one_problem_that_ends_after_five_calm_minutes():
+def test_a_crash_loop_is_one_problem_that_resolves_after_five_stable_minutes():
     problems = make_problems("exited", "started", "oom", "started", "exited")
     assert problems.announce_due(1) == []
     assert [fact.Kind for fact in problems.announce_due(5)] == ["crash-loop"]
@@ -49,7 +49,7 @@ def test_a_running_replica_does_not_make_up_for_a_dead_one():
 
 
 @pytest.mark.parametrize(("reaction", "ends"), [("none", ["was found stopped"]), ("stop", [])])
-def test_a_stop_whose_record_was_lost_ends_the_problem_if_a_user_made_it(reaction, ends):
+def test_a_user_stop_whose_record_was_lost_resolves_the_problem(reaction, ends):
     state = RunState(exit_code=1, started_ns=1, manually_stopped=True)
     stopped = container(state=state, Labels={"org.sampan.health-on-failure": reaction})
     problems = make_problems("unhealthy")
@@ -58,7 +58,7 @@ def test_a_stop_whose_record_was_lost_ends_the_problem_if_a_user_made_it(reactio
     assert [fact.What for fact in problems.resolve_recovered([stopped], None, 70)] == ends
 
 
-def test_the_gap_of_a_recreation_is_no_removal():
+def test_the_gap_during_a_recreation_is_not_treated_as_a_removal():
     problems = make_problems("exited", "removed")
     problems.announce_due(5)
     assert problems.resolve_recovered([], None, 10) == []
@@ -66,7 +66,7 @@ def test_the_gap_of_a_recreation_is_no_removal():
     assert [problems.resolve_recovered([RUNS], None, now_s) for now_s in (25, 100)] == [[], []]
 
 
-def test_another_parts_problem_is_recorded_once_and_ends_only_when_it_says_so():
+def test_a_component_problem_is_recorded_once_and_resolved_only_by_that_component():
     problems = make_problems("failed")
     assert not problems.apply(FactEntry(fact("failed", 60)), 60)
     assert len(problems.announce_due(60)) == 1
@@ -91,7 +91,7 @@ def test_another_parts_problem_is_recorded_once_and_ends_only_when_it_says_so():
         ("stopped updated started healthy", 0, "updated"),
     ],
 )
-def test_the_headline_is_the_last_fault_unless_that_is_history(kinds, oldest_s, chosen):
+def test_the_headline_is_the_last_failure_unless_it_is_outdated(kinds, oldest_s, chosen):
     told = [
         fact("over", at_s, kind, Ending=kind, Problem=fact("oom", at_s - 2))
         if kind == "recovered"
@@ -121,7 +121,7 @@ def list_announced(problems, *entries):
     return announced
 
 
-def test_a_worse_problem_is_a_new_message_and_a_lesser_one_is_none():
+def test_a_more_severe_problem_sends_a_new_alert_and_a_less_severe_one_does_not():
     kinds = "update-failed", "memory", "unhealthy", "exited", "unhealthy", "oom"
     told = list_announced(make_problems(), *(fact(kind, what=kind) for kind in kinds))
     assert told == [["update-failed"], [], ["unhealthy"], ["exited"], [], []]
@@ -130,11 +130,11 @@ def test_a_worse_problem_is_a_new_message_and_a_lesser_one_is_none():
 
 
 @pytest.mark.parametrize(("end_s", "told"), [(20, []), (3600, ["did"])])
-def test_a_kill_that_follows_a_lack_of_memory_at_once_is_no_second_message(end_s, told):
+def test_a_kill_right_after_out_of_memory_sends_no_second_alert(end_s, told):
     assert list_announced(make_problems(), fact("memory"), fact("oom", end_s)) == [["did"], told]
 
 
-def test_each_kind_of_a_parts_failures_is_told_once():
+def test_each_kind_of_component_failure_is_reported_once():
     words = "was left incomplete", "was left incomplete", "failed", "was left incomplete"
     told = list_announced(make_problems(), *(fact("failed", what=what) for what in words))
     assert told == [["was left incomplete"], [], ["failed"], []]
@@ -151,7 +151,7 @@ def test_an_open_problem_is_repeated_once_a_day_unless_it_is_dismissed():
     assert list(problems.list_visible()) == ["box"]
 
 
-def test_a_dismissed_finding_stays_away_while_it_lasts_and_ends_in_silence():
+def test_a_dismissed_finding_remains_hidden_and_resolves_without_an_alert():
     problems = make_problems()
     entry = FactEntry(fact("failed"), watch="disks")
     list_announced(problems, entry)
@@ -175,7 +175,7 @@ def test_time_alone_resolves_nothing(members, held):
 
 @pytest.mark.parametrize("kinds", ["awaited exited", "exited awaited"])
 @pytest.mark.parametrize("is_removed", [True, False])
-def test_an_awaited_run_is_a_problem_only_if_it_stays(kinds, is_removed):
+def test_an_awaited_run_is_a_problem_only_if_its_container_is_not_removed(kinds, is_removed):
     problems = make_problems(*kinds.split())
     assert problems.announce_due(30) == []
     if is_removed:
@@ -184,7 +184,7 @@ def test_an_awaited_run_is_a_problem_only_if_it_stays(kinds, is_removed):
 
 
 @pytest.mark.parametrize("kind", ["exited", "update-failed"])
-def test_a_problem_follows_the_rename_of_its_service_s_present_container(kind):
+def test_a_problem_follows_the_rename_of_the_current_container_of_its_service(kind):
     problems = make_problems()
     problems.apply(FactEntry(fact(kind, ContainerId="another version")), 100)
     renamed = RecordedFact(Subject="crate", Kind="other", Time=1, What="was renamed", Former="box")
@@ -194,7 +194,7 @@ def test_a_problem_follows_the_rename_of_its_service_s_present_container(kind):
     assert [told.Command for told in problems.announce_due(105)] == ["sampan why crate"]
 
 
-def test_a_removed_container_s_problem_does_not_follow_a_namesake():
+def test_the_problem_of_a_removed_container_does_not_follow_a_same_named_one():
     problems = make_problems("exited", "removed")
     renamed = fact("other", ContainerId="namesake", Former="box")
     problems.apply(FactEntry(replace(renamed, Subject="crate")), 1)
@@ -202,7 +202,7 @@ def test_a_removed_container_s_problem_does_not_follow_a_namesake():
 
 
 @pytest.mark.parametrize(("ended", "chosen"), [("web-1", "started"), ("web-2", "stopped")])
-def test_the_end_of_a_replaced_container_heads_no_story(ended, chosen):
+def test_the_exit_of_a_replaced_container_is_not_a_timeline_headline(ended, chosen):
     told = [
         fact("created", Container="web-1", ContainerId="new"),
         fact("started", Container="web-1", ContainerId="new"),

@@ -15,7 +15,7 @@ def make_line(moment_s, status=200, host="a.test"):
     return json.dumps(entry) + "\n"
 
 
-def test_each_request_is_counted_once_through_a_roll_a_cut_line_and_a_restart(tmp_path):
+def test_each_request_is_counted_once_across_rotation_a_partial_line_and_a_restart(tmp_path):
     path = tmp_path / "requests.log"
     line = make_line(62, 502, "A.test:443")
     path.write_text(make_line(61) + make_line(61.5, host="other.test") + line[:9])
@@ -39,7 +39,9 @@ def test_each_request_is_counted_once_through_a_roll_a_cut_line_and_a_restart(tm
     ("life_days", "left_days", "is_late"),
     [(90, 29, False), (90, 6, True), (365, 20, False), (0.5, 0.1, False), (6, -1, True)],
 )
-def test_a_certificate_runs_out_only_long_after_its_renewal_was_due(life_days, left_days, is_late):
+def test_a_certificate_counts_as_expiring_only_long_after_its_renewal_was_due(
+    life_days, left_days, is_late
+):
     now = datetime.now(UTC)
     ends = now + timedelta(left_days)
     assert is_expiring(ends - timedelta(life_days), ends, now) == is_late

@@ -51,7 +51,7 @@ class Site:
 
 
 @pytest.mark.parametrize("check", ["", "/healthz"])
-async def test_a_broken_replica_is_named_at_each_look_until_it_answers(monkeypatch, check):
+async def test_a_broken_replica_is_reported_at_each_probe_until_it_responds(monkeypatch, check):
     site = Site(monkeypatch, {"web-1": 200, "web-2": 500}, check)
     named = make_failure(f"at its replica web-2, GET {check or '/'} answers with status 500")
     for visits in (NOBODY, SERVED, NOBODY, ERROR, RequestTally(9, 4, 5), NOBODY):
@@ -68,7 +68,9 @@ async def test_a_broken_replica_is_named_at_each_look_until_it_answers(monkeypat
         ([ERROR] * 3 + [NOBODY] * 30, False),
     ],
 )
-async def test_seldom_errors_count_if_they_last_and_nobody_is_served(monkeypatch, visits, is_down):
+async def test_infrequent_errors_count_if_they_persist_and_no_request_succeeds(
+    monkeypatch, visits, is_down
+):
     site = Site(monkeypatch, {"web-1": 500, "web-2": 500})
     outage = None
     has_lasted = False
@@ -91,7 +93,7 @@ async def test_the_certificate_of_a_site_that_does_not_run_is_read_again(monkeyp
     assert site.judge.proxy_response.certificate != b"since renewed"
 
 
-async def test_beyond_the_budget_only_a_failure_or_five_minutes_lead_through_caddy(monkeypatch):
+async def test_over_budget_caddy_is_probed_only_after_a_failure_or_five_minutes(monkeypatch):
     site = Site(monkeypatch, {"web-1": 200})
     site.judge.handshakes.left = 0
     handshakes_s = []

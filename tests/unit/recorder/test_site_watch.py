@@ -21,9 +21,7 @@ async def make_watch(shared, more_labels):
     )
 
 
-async def test_an_outage_is_told_at_the_look_that_comes_two_minutes_after_its_first(
-    shared, monkeypatch
-):
+async def test_an_outage_is_reported_two_minutes_after_the_first_failed_probe(shared, monkeypatch):
     sites = await make_watch(shared, {})
     clock = SimpleNamespace(now_s=0)
     monkeypatch.setattr(watch, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
@@ -33,7 +31,7 @@ async def test_an_outage_is_told_at_the_look_that_comes_two_minutes_after_its_fi
     assert clock.now_s == 120
 
 
-async def test_a_site_that_its_label_has_silenced_is_not_said_to_answer(shared):
+async def test_a_site_silenced_by_its_label_is_not_reported_as_responding(shared):
     sites = await make_watch(shared, {"org.sampan.alerts": "false"})
     assert sites.find_problems() == []
     for subject in (SUBJECT, "certificate served for a.test"):

@@ -26,7 +26,7 @@ def failure(shared):
     return EventTranslator(lambda *_: None, lambda *_: False).translate(events.notes.pop())
 
 
-async def test_a_failed_update_is_announced_after_a_crash_was(failure):
+async def test_a_failed_update_is_announced_even_after_a_crash_alert(failure):
     problems = Problems(parse_recorder_settings({}))
     problems.apply(make_crash(), 0)
     problems.announce_due(5)
@@ -36,7 +36,7 @@ async def test_a_failed_update_is_announced_after_a_crash_was(failure):
     assert problems.announce_due(30) == []
 
 
-async def test_a_later_crash_and_its_end_name_the_failed_update(failure):
+async def test_a_later_crash_and_its_resolution_mention_the_failed_update(failure):
     problems = Problems(parse_recorder_settings({}))
     problems.apply(failure, 0)
     problems.apply(make_crash(), 1)

@@ -12,7 +12,7 @@ from sampan.wire.swarm_views import SwarmInfo
 from unit.recorder.recorders import open_recorder
 
 
-async def test_a_lasting_lack_of_a_leader_is_a_problem(shared, monkeypatch):
+async def test_a_persistently_missing_leader_is_a_problem(shared, monkeypatch):
     is_leaderless = True
     async with open_recorder(shared) as recorder:
         watch = swarm_leader.make_leader_watch(
@@ -30,7 +30,7 @@ async def test_a_lasting_lack_of_a_leader_is_a_problem(shared, monkeypatch):
         assert not recorder.problems.open
 
 
-async def test_status_names_a_fault_before_it_is_a_problem(shared):
+async def test_status_shows_a_failure_before_it_is_a_problem(shared):
     fault = RecordedFact(Subject="node two", Kind="swarm", Time=1, What="went down")
     async with open_recorder(shared) as recorder:
         health = {"node one": SwarmHealth(), "node two": SwarmHealth(outage=fault)}
@@ -40,7 +40,7 @@ async def test_status_names_a_fault_before_it_is_a_problem(shared):
     assert "node two went down" in status.Advice[0].Text
 
 
-async def test_a_node_that_stays_shut_out_is_a_problem(shared, monkeypatch):
+async def test_a_persistently_rejected_node_is_a_problem(shared, monkeypatch):
     state = "error"
     async with open_recorder(shared) as recorder:
         watch = swarm_leader.make_membership_watch(
@@ -55,7 +55,7 @@ async def test_a_node_that_stays_shut_out_is_a_problem(shared, monkeypatch):
             assert ("this node" in recorder.problems.open) == (state in {"error", "locked"})
 
 
-async def test_a_restart_does_not_end_the_problem_before_the_swarm_has_started(monkeypatch):
+async def test_a_restart_does_not_resolve_the_problem_before_the_swarm_has_started(monkeypatch):
     watch = swarm_leader.make_membership_watch(SwarmInfo, {"this node"})
     assert await watch.find()
     monkeypatch.setattr(swarm_leader, "STARTUP_GRACE_S", 0)

@@ -60,7 +60,7 @@ async def test_a_watch_that_fails_or_hangs_resolves_nothing(shared, monkeypatch)
         assert len(calls) == 3
 
 
-async def test_a_status_during_the_recorder_s_own_look_gets_a_new_answer(shared, monkeypatch):
+async def test_status_during_a_periodic_check_gets_a_fresh_result(shared, monkeypatch):
     monkeypatch.setattr(watching, "_WATCH_TIMEOUT_S", 60)
     findings = []
     asked = asyncio.Event()
@@ -92,7 +92,7 @@ def add_release_watch(recorder, findings):
     recorder.events.watches.append(ProblemWatch("releases", find))
 
 
-async def test_a_failed_update_and_what_it_has_left_are_one_message_and_one_end(shared):
+async def test_a_failed_update_and_its_leftovers_share_one_alert_and_one_resolution(shared):
     web = make_service("web")
     await shared["registry"].add(web)
     findings = [replace(MIXED, containers=[web], command="sampan compose -p shop rollback")]
@@ -116,7 +116,7 @@ async def test_a_failed_update_and_what_it_has_left_are_one_message_and_one_end(
         assert list_titles(recorder) == ["shop/web failed to update"]
 
 
-async def test_a_story_has_each_finding_once_also_before_a_new_daemon_has_asked(shared):
+async def test_a_timeline_has_each_finding_once_also_before_a_new_daemon_has_checked(shared):
     services = [make_service("web"), make_service("worker")]
     await shared["registry"].add(*services)
     async with open_recorder(shared) as recorder:

@@ -104,19 +104,19 @@ async def test_refused_and_unreadable_tokens_are_errors(authorizer, token_server
     assert ["account=me" in path for _, path, _ in server.requests] == [True, False]
 
 
-async def test_basic_without_credentials_says_so(authorizer):
+async def test_basic_auth_without_credentials_is_reported(authorizer):
     with pytest.raises(NoBasicCredentials, match='"http://reg/v2/x": no basic auth credentials'):
         await get_header(authorizer, Challenge("basic"))
 
 
-async def test_credentials_are_not_sent_in_the_open(authorizer):
+async def test_credentials_are_not_sent_unencrypted(authorizer):
     challenge = Challenge("bearer", {"realm": "http://token.example/t", "service": "s"})
     for credentials in (Credentials("me", "secret"), Credentials(identity_token="t")):
         with pytest.raises(ErrorResponse, match="isn't encrypted"):
             await authorizer.fetch_token(challenge, ["x"], credentials)
 
 
-async def test_an_endless_token_is_not_read_whole(authorizer, token_server):
+async def test_an_oversized_token_is_not_read_completely(authorizer, token_server):
     challenge, _ = await token_server(always(body=b" " * (3 << 20)))
     with pytest.raises(InvalidArgument, match="larger than"):
         await authorizer.fetch_token(challenge, ["x"], ANONYMOUS)

@@ -59,7 +59,7 @@ async def test_redirect_to_another_host_loses_the_authorization(connect, start_d
         ("0", 5),
     ],
 )
-async def test_who_has_to_wait_for_long_hears_it_at_once(connect, after, requests):
+async def test_a_long_retry_after_is_reported_immediately(connect, after, requests):
     handler = refuse(429, "TOOMANYREQUESTS", "pull rate limit", headers={"Retry-After": after})
 
     repository, server = await connect(handler, greeting=web.Response)
@@ -73,7 +73,7 @@ def test_a_date_in_retry_after_is_waited_for():
     assert 900 < parse_retry_after(soon) <= 1000
 
 
-async def test_a_registry_may_store_for_longer_than_it_may_be_silent(connect, monkeypatch):
+async def test_a_put_has_a_longer_timeout_than_the_idle_timeout(connect, monkeypatch):
     monkeypatch.setattr(client, "READ_TIMEOUT_S", 0.1)
     monkeypatch.setattr(client, "_RESPONSE_TIMEOUTS_S", {"PUT": 10.0})
 
@@ -89,7 +89,7 @@ async def test_a_registry_may_store_for_longer_than_it_may_be_silent(connect, mo
         await ask(repository, retry=False)
 
 
-async def test_an_answer_that_stops_in_the_middle_is_given_up(connect, monkeypatch):
+async def test_a_stalled_response_times_out(connect, monkeypatch):
     monkeypatch.setattr(transport, "READ_TIMEOUT_S", 0.1)
 
     async def handler(request):
@@ -105,7 +105,9 @@ async def test_an_answer_that_stops_in_the_middle_is_given_up(connect, monkeypat
         await ask(repository)
 
 
-async def test_a_registry_that_wants_no_password_now_is_asked_anew(make_registries, start_double):
+async def test_a_registry_that_no_longer_requires_auth_is_probed_again(
+    make_registries, start_double
+):
     wanted = ["Basic realm=r"]
 
     async def handler(request):
@@ -143,7 +145,7 @@ async def test_a_registry_that_wants_no_password_now_is_asked_anew(make_registri
     assert await asyncio.gather(*(ask(repository) for _ in range(4))) == [b"in"] * 4
 
 
-async def test_a_registry_that_has_given_up_tls_is_found(make_registries, start_double):
+async def test_a_registry_that_switched_to_plain_http_is_detected(make_registries, start_double):
     server = await start_double(always(text="in"))
     registries = make_registries(RegistrySettings())
     registries._discovery_cache[f"https://{server.host}"] = DiscoveryResult((), float("inf"))
@@ -152,7 +154,7 @@ async def test_a_registry_that_has_given_up_tls_is_found(make_registries, start_
     assert await ask(repository) == b"in"
 
 
-async def test_lasting_errors_arent_tried_again_and_keep_their_text(connect):
+async def test_permanent_errors_are_not_retried_and_keep_their_text(connect):
     handler = refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
 
     repository, server = await connect(handler, greeting=web.Response)
@@ -181,7 +183,7 @@ async def test_expired_token_is_renewed_once(connect):
     assert tokens == ["repository:a/b:pull"] * 2
 
 
-async def test_nobody_listening_is_named_as_go_names_it(make_registries):
+async def test_a_refused_connection_uses_the_go_error_message(make_registries):
     registries = make_registries(RegistrySettings())
     with pytest.raises(Unreachable) as caught:
         await registries.open_repository(
@@ -192,7 +194,7 @@ async def test_nobody_listening_is_named_as_go_names_it(make_registries):
     )
 
 
-def test_what_began_encrypted_is_not_redirected_into_the_open():
+def test_https_is_not_redirected_to_plain_http():
     checked = Transport(RegistrySettings(insecure=("plain.example",)))
     for target in ("http://127.0.0.1/x", "http://plain.example/x", "https://other.example/x"):
         checked._check_downgrade("https://reg.example/v2/", target)

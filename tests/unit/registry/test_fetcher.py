@@ -56,19 +56,19 @@ async def serve_range(request):
     [(break_off, serve_range), (break_off, WHOLE), ({"status": 500}, {"status": 503}, WHOLE)],
     ids=["resumed by range", "a server without ranges", "storage that stumbles"],
 )
-async def test_a_download_that_fails_at_first_is_whole(fetch, answers):
+async def test_a_download_that_fails_at_first_completes(fetch, answers):
     assert await fetch(in_turn(*answers)) == DATA
     assert len(list_ranges(fetch)) == len(answers)
 
 
 @pytest.mark.parametrize("status", [500, 503])
-async def test_a_registry_that_stays_ill_is_asked_as_often_as_configured(fetch, status):
+async def test_a_persistently_failing_registry_is_retried_as_often_as_configured(fetch, status):
     with pytest.raises(ErrorResponse):
         await fetch(always(status=status))
     assert len(list_ranges(fetch)) == 3
 
 
-async def test_a_download_that_is_given_up_frees_its_connection_at_once(connect):
+async def test_an_abandoned_download_frees_its_connection_immediately(connect):
     async def send_half(request):
         response = web.StreamResponse(headers={"Content-Length": str(len(DATA))})
         await response.prepare(request)
@@ -84,12 +84,12 @@ async def test_a_download_that_is_given_up_frees_its_connection_at_once(connect)
     assert not connector._acquired
 
 
-async def test_endless_breaks_end_in_an_error(fetch):
+async def test_repeated_interruptions_eventually_fail(fetch):
     with pytest.raises(Unreachable):
         await fetch(hang_up)
 
 
-async def test_a_download_begins_where_an_earlier_one_ended(fetch):
+async def test_a_download_resumes_where_an_earlier_one_stopped(fetch):
     for handler, start, ranges in (
         (serve_range, 100, ["bytes=100-"]),
         (serve_range, len(DATA), []),
@@ -112,13 +112,13 @@ async def test_foreign_layers_are_taken_from_their_own_address(fetch, start_doub
         await fetch(always(status=404))
 
 
-async def test_a_range_of_something_else_is_refused(fetch):
+async def test_a_mismatched_content_range_is_refused(fetch):
     headers = {"Content-Range": f"bytes 100-{len(DATA)}/{len(DATA) + 1}"}
     with pytest.raises(BlobCorrupt):
         await fetch(always(status=206, body=DATA[100:], headers=headers), start=100)
 
 
-async def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob(fetch):
+async def test_blob_retries_do_not_multiply_retries_of_a_busy_token_server(fetch):
     async def handler(request):
         return web.Response(status=503) if request.path == "/token" else ask_for_token(request)
 

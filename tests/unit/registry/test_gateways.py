@@ -29,7 +29,7 @@ async def test_each_page_behind_a_gateway_gets_an_anonymous_token(connect, start
     assert {sent for _, _, sent in real.requests} == {None, "Bearer anonymous"}
 
 
-async def test_the_registry_sees_the_client_that_asked(connect):
+async def test_the_registry_sees_the_original_client(connect):
     with use_client_agent("Docker-Client/29.1 (linux)\udcff"):
         _, server = await connect(always())
     agent = server.headers[0]["User-Agent"]

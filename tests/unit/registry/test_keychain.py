@@ -26,7 +26,7 @@ def test_missing_or_unreadable_header_is_anonymous(value):
     assert keychain.parse_auth_header(value) == ANONYMOUS
 
 
-def test_auth_member_holds_name_and_password():
+def test_the_auth_field_holds_username_and_password():
     packed = base64.b64encode(b"me:with:colon").decode()
     credentials = keychain.parse_auth_header(encode({"auth": packed}))
     assert (credentials.username, credentials.password) == ("me", "with:colon")

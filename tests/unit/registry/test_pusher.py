@@ -57,7 +57,7 @@ async def test_a_blob_is_opened_sent_and_closed(open_pusher):
     assert [method for method, *_ in server.requests[1:]] == ["POST", "PATCH", "PUT"]
 
 
-async def test_an_upload_elsewhere_doesnt_get_the_authorization(open_pusher, start_double):
+async def test_an_upload_to_another_host_gets_no_authorization(open_pusher, start_double):
     seen = []
 
     async def elsewhere(request):
@@ -77,7 +77,7 @@ async def test_an_upload_elsewhere_doesnt_get_the_authorization(open_pusher, sta
     assert seen == [None, None]
 
 
-async def test_a_session_that_breaks_off_is_cancelled_and_begun_anew(open_pusher):
+async def test_an_interrupted_session_is_cancelled_and_restarted(open_pusher):
     methods = []
 
     async def handler(request):
@@ -103,7 +103,7 @@ async def test_a_session_that_breaks_off_is_cancelled_and_begun_anew(open_pusher
         (403, "DENIED", "", 1),
     ],
 )
-async def test_which_uploads_are_begun_anew(open_pusher, status, code, message, sessions):
+async def test_which_uploads_are_restarted(open_pusher, status, code, message, sessions):
     methods = []
 
     async def handler(request):
@@ -119,7 +119,7 @@ async def test_which_uploads_are_begun_anew(open_pusher, status, code, message, 
     assert methods.count("POST") == sessions
 
 
-async def test_a_refusal_isnt_repeated(open_pusher):
+async def test_a_refused_upload_is_not_retried(open_pusher):
     async def handler(request):
         await request.read()
         if request.method == "POST":
@@ -142,13 +142,13 @@ async def test_mount(open_pusher, status, mounted):
     assert "from=other%2Fone" in server.requests[1][1]
 
 
-async def test_a_registry_without_location_is_named(open_pusher):
+async def test_a_missing_location_header_is_reported(open_pusher):
     pusher, _ = await open_pusher(always(status=202))
     with pytest.raises(NoUploadLocation):
         await upload(pusher)
 
 
-async def test_a_blob_that_is_made_on_the_way_is_sent_in_chunks_or_fails_with_its_own_error(
+async def test_a_streamed_blob_is_sent_in_chunks_or_fails_with_its_own_error(
     open_pusher,
 ):
     got = []

@@ -64,7 +64,7 @@ def guard(scope):
 
 @pytest.mark.parametrize("sent", [LAYER, gzip.compress(LAYER)], ids=["labelled", "packed"])
 @pytest.mark.parametrize("start", [0, 100])
-async def test_storage_that_says_gzip_gives_the_blob(connect, sent, start):
+async def test_storage_that_sends_content_encoding_gzip_yields_the_blob(connect, sent, start):
     async def answer(request):
         assert request.headers["Accept-Encoding"] == "identity"
         if not (first := request.http_range.start):
@@ -76,7 +76,7 @@ async def test_storage_that_says_gzip_gives_the_blob(connect, sent, start):
     assert await download(repository, start) == LAYER[start:]
 
 
-async def test_bombs_end_at_the_size_of_a_blob_or_the_limit_of_a_manifest(connect):
+async def test_gzip_bombs_stop_at_the_blob_size_or_the_manifest_limit(connect):
     bomb = always(body=gzip.compress(bytes(10 << 20)) * 100, headers=GZIP)
     repository, _ = await connect(bomb, greeting=web.Response)
     with pytest.raises(BlobCorrupt):
@@ -100,7 +100,7 @@ async def test_a_blob_without_a_length_that_ends_early_is_resumed(connect):
 
 
 @pytest.mark.parametrize("status", [408, 499, 500, 520, 522, 524])
-async def test_passing_failures_are_tried_again(connect, status):
+async def test_transient_failures_are_retried(connect, status):
     page = {"status": status, "text": "<html>sorry</html>"}
     repository, _ = await connect(in_turn(page, {}), greeting=web.Response)
     assert await get_status(repository) == 200
@@ -117,7 +117,7 @@ async def test_passing_failures_are_tried_again(connect, status):
         ("https://a.test/v2/", "http://a.test/x", "http://a.test/x"),
     ],
 )
-def test_the_own_host_is_known_with_and_without_its_default_port(url, location, meant):
+def test_the_registry_host_is_recognized_with_and_without_its_default_port(url, location, meant):
     assert resolve_location(url, location) == meant
 
 
@@ -134,7 +134,7 @@ async def test_a_put_follows_a_redirect_that_keeps_the_method(connect):
 # --- tokens ---------------------------------------------------------------------------------------
 
 
-def test_a_scheme_that_we_know_is_found_behind_others():
+def test_a_supported_auth_scheme_is_found_after_unsupported_ones():
     assert [
         challenge.scheme for challenge in parse_challenges(['Negotiate, NTLM,Basic realm="r"'])
     ][-1] == "basic"
@@ -186,7 +186,7 @@ async def test_a_token_server_without_oauth2_is_asked_by_get(connect, status):
 @pytest.mark.parametrize(
     ("post", "patch", "put"), [(202, 201, 201), (200, 204, 200), (204, 202, 204)]
 )
-async def test_uploads_take_each_status_that_registries_give(connect, post, patch, put):
+async def test_uploads_accept_each_status_that_registries_return(connect, post, patch, put):
     async def answer(request):
         await request.read()
         status = {"POST": post, "PATCH": patch, "PUT": put}[request.method]
@@ -199,14 +199,14 @@ async def test_uploads_take_each_status_that_registries_give(connect, post, patc
 
 
 @pytest.mark.parametrize("status", [403, 405])
-async def test_what_a_head_cannot_find_is_uploaded(connect, status):
+async def test_a_blob_that_a_head_request_cannot_find_is_uploaded(connect, status):
     repository, _ = await connect(
         always(status=status), actions=PUSH_ACTIONS, greeting=web.Response
     )
     assert not await BlobPusher(repository, Workers()).has_manifest(BLOB.digest)
 
 
-async def test_a_mount_that_fails_leaves_the_upload(connect):
+async def test_a_failed_blob_mount_falls_back_to_an_upload(connect):
     repository, _ = await connect(always(status=500), actions=PUSH_ACTIONS, greeting=web.Response)
     assert not await BlobPusher(repository, Workers()).mount(BLOB.digest, "other")
 
@@ -253,7 +253,7 @@ def resolve(start_double, make_registries):
     return run
 
 
-async def test_an_index_that_is_here_costs_one_head(resolve):
+async def test_a_locally_stored_index_costs_one_head_request(resolve):
     assert await resolve(always(headers={"Docker-Content-Digest": TOP.descriptor.digest})) == [
         "HEAD"
     ]
@@ -264,11 +264,11 @@ async def test_an_index_that_is_here_costs_one_head(resolve):
     "answer",
     [{}, {"status": 405}, {"status": 404}, {"headers": {"Docker-Content-Digest": BLOB.digest}}],
 )
-async def test_a_head_that_tells_nothing_or_news_is_followed_by_a_get(resolve, answer):
+async def test_a_head_with_a_missing_or_new_digest_is_followed_by_a_get(resolve, answer):
     assert await resolve(always(**answer)) == ["HEAD", "GET"]
 
 
-async def test_a_manifest_that_is_here_is_still_refused_in_the_registry_s_words(resolve):
+async def test_a_locally_stored_manifest_is_still_refused_with_the_registry_error(resolve):
     with pytest.raises(SampanError, match=r"pull access denied.*address is not allowed"):
         await resolve(
             always(status=403),
@@ -346,7 +346,7 @@ async def test_a_list_may_come_in_one_page_of_many_megabytes(list_tags):
         ({"text": "<html>Sign in to the network</html>"}, "sent an invalid list of tags"),
     ],
 )
-async def test_a_list_that_is_none_is_refused(list_tags, answer, words):
+async def test_an_invalid_tag_list_is_refused(list_tags, answer, words):
     with pytest.raises(DataLoss, match=words):
         await list_tags(always(**answer))
 

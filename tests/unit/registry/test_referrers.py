@@ -49,7 +49,7 @@ async def test_all_pages_are_read(ask):
 
 
 @pytest.mark.parametrize("status", [200, 400, 404, 405, 501])
-async def test_without_a_list_the_index_at_the_tag_counts(ask, status):
+async def test_without_the_referrers_api_the_fallback_tag_is_used(ask, status):
     async def handle(request):
         if request.path == TAG:
             return answer(ENTRIES[:2])
@@ -59,12 +59,12 @@ async def test_without_a_list_the_index_at_the_tag_counts(ask, status):
     assert (list(referrers.entries), referrers.by_tag) == (ENTRIES[:2], True)
 
 
-async def test_a_registry_that_is_ill_is_no_registry_without_signatures(ask):
+async def test_a_registry_failure_is_not_treated_as_having_no_signatures(ask):
     with pytest.raises(SampanError):
         await ask(always(status=503), list_referrers)
 
 
-async def test_what_others_listed_stays(ask):
+async def test_existing_referrers_are_retained(ask):
     stored = []
 
     async def handle(request):

@@ -81,7 +81,7 @@ def test_bytes_that_dont_match_the_digest_are_refused():
         resolve(serve({ZERO: MANIFEST}), f"a/b@{ZERO}")
 
 
-def test_what_is_no_image_of_today_is_refused():
+def test_obsolete_and_non_image_manifests_are_refused():
     old = b'{"schemaVersion":1,"name":"x","tag":"y"}'
     with pytest.raises(Unsupported, match="schema 1"):
         resolve(serve({"tag": old}, content_type=mediatypes.DOCKER_SCHEMA1_SIGNED))
@@ -95,14 +95,14 @@ def test_configs_may_have_the_media_types_of_old_tools(media_type):
     assert resolve(serve({"tag": data})).manifest.config.digest == sha256_of(CONFIG)
 
 
-def test_entries_with_other_digest_algorithms_are_passed_over():
+def test_entries_with_other_digest_algorithms_are_skipped():
     foreign = {"digest": "sha512:" + "a" * 128, "platform": {"os": "linux", "architecture": "x"}}
     bodies = {"tag": index_of(ENTRY | foreign, ENTRY), DIGEST: MANIFEST}
     resolved = resolve(serve(bodies, content_type="text/plain"))
     assert resolved.manifest_blob.descriptor.digest == DIGEST
 
 
-def test_a_mirror_may_be_below_a_path():
+def test_a_mirror_may_have_a_path_prefix():
     async def cache(request):
         if request.path == "/hub/v2/library/busybox/manifests/latest":
             return web.Response(body=MANIFEST, content_type=mediatypes.DOCKER_MANIFEST)
@@ -115,12 +115,12 @@ def test_a_mirror_may_be_below_a_path():
 
 
 @pytest.mark.parametrize("data", [b"", b"<html>", b"[]", b'{"schemaVersion":2}'])
-def test_nonsense_is_refused(data):
+def test_malformed_manifests_are_refused(data):
     with pytest.raises(SampanError):
         resolve(serve({"tag": data}))
 
 
-def test_an_endless_manifest_isnt_read_whole(monkeypatch):
+def test_an_oversized_manifest_is_not_read_completely(monkeypatch):
     monkeypatch.setattr(module, "MAX_MANIFEST_BYTES", 1000)
     with pytest.raises(InvalidArgument, match="larger than"):
         resolve(serve({"tag": b" " * 100_000 + MANIFEST}))
@@ -136,7 +136,7 @@ def test_a_small_blob_is_checked():
         resolve(serve({"tag": MANIFEST, config: CONFIG + b" "}), use=use)
 
 
-def test_mirrors_are_asked_first_and_passed_over_when_they_fail():
+def test_mirrors_are_tried_first_and_skipped_when_they_fail():
     def mirrored(server):
         return RegistrySettings(mirrors=("http://127.0.0.1:1", server.base))
 
@@ -156,7 +156,7 @@ def test_mirrors_are_asked_first_and_passed_over_when_they_fail():
     ],
     ids=["password", "lost", "empty", "child missing", "child damaged"],
 )
-async def test_a_mirror_that_fails_in_any_way_is_passed_over(make_registries, start_double, mirror):
+async def test_a_mirror_is_skipped_on_any_failure(make_registries, start_double, mirror):
     real = serve({"tag": MANIFEST, "list": b'{"tags":["tag"]}'})
     first = await start_double(mirror)
     second = await start_double(real)

@@ -78,7 +78,9 @@ def trust(tmp_path, port):
 @pytest.mark.parametrize(
     ("days", "text"), [(1, "signed by unknown authority"), (-1, "has expired or is not yet valid")]
 )
-async def test_a_bad_certificate_is_refused_in_dockers_words(tmp_path, serve, find, days, text):
+async def test_a_bad_certificate_is_refused_with_the_docker_message(
+    tmp_path, serve, find, days, text
+):
     port = await serve(issue(days))
     if days < 0:
         trust(tmp_path, port)
@@ -88,7 +90,7 @@ async def test_a_bad_certificate_is_refused_in_dockers_words(tmp_path, serve, fi
     assert caught.value.message == f'Get "https://{NAME}:{port}/v2/": {said}'
 
 
-async def test_certs_d_is_honoured_and_read_anew(tmp_path, serve, make_registries):
+async def test_certs_d_is_honoured_and_reloaded(tmp_path, serve, make_registries):
     port = await serve(issue(), mutual=True)
     client = issue()
     registries = make_registries(RegistrySettings(certs_dir=tmp_path))
@@ -114,7 +116,7 @@ async def test_certs_d_is_honoured_and_read_anew(tmp_path, serve, make_registrie
         await ask()
 
 
-async def test_a_registry_s_authority_counts_for_its_token_server_and_storage_only(
+async def test_a_registry_ca_applies_only_to_its_token_server_and_storage(
     tmp_path, start_double, make_registries
 ):
     """As with a company's GitLab, whose registry is on another port than its pages."""
@@ -150,7 +152,7 @@ async def test_an_insecure_registry_may_have_any_certificate(serve, find):
         assert (await find(port, host, insecure=insecure)).base == f"https://{host}:{port}"
 
 
-async def test_a_name_that_leaves_those_networks_is_not_followed():
+async def test_a_hostname_that_moves_out_of_the_insecure_networks_is_not_followed():
     addresses = ["10.1.2.3"]
 
     class Names:
@@ -169,7 +171,7 @@ async def test_a_name_that_leaves_those_networks_is_not_followed():
         await resolver.resolve(NAME)
 
 
-def test_cas_made_by_dockers_recipe_are_believed():
+def test_cas_created_as_in_the_docker_docs_are_trusted():
     """Python 3.13 would want a key usage in them."""
     context = transport._build_tls_context(RegistrySettings(), NAME, [])
     assert not context.verify_flags & ssl.VERIFY_X509_STRICT

@@ -32,7 +32,7 @@ async def test_concurrent_joiners_share_one_run_and_its_progress():
     assert (runs, seen) == ([1], [[1, 2], [1, 2]])
 
 
-async def test_one_leaving_doesnt_stop_it_but_the_last_one_does():
+async def test_a_transfer_is_cancelled_only_when_its_last_client_leaves():
     state = []
 
     async def work(publish, held):
@@ -53,7 +53,7 @@ async def test_one_leaving_doesnt_stop_it_but_the_last_one_does():
     assert state == ["cancelled"]
 
 
-async def test_what_the_work_holds_is_kept_until_the_last_has_left():
+async def test_transfer_resources_are_held_until_the_last_client_leaves():
     released = []
 
     async def work(publish, held):
@@ -67,7 +67,7 @@ async def test_what_the_work_holds_is_kept_until_the_last_has_left():
     assert released == [1]
 
 
-async def test_a_failure_reaches_all_and_the_next_join_starts_anew():
+async def test_a_failure_reaches_all_clients_and_the_next_join_starts_a_new_transfer():
     runs = []
 
     async def work(publish, held):

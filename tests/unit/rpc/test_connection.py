@@ -69,7 +69,9 @@ sleeping = []
 
 
 @pytest.mark.parametrize(("size", "calls"), [(0, 1), (5, 1), (3_000_000, 1), (1_000_000, 20)])
-async def test_messages_of_all_sizes_also_at_once_and_beyond_a_window(size, calls):
+async def test_messages_of_all_sizes_also_concurrent_and_beyond_the_flow_control_window(
+    size, calls
+):
     async with connected() as (calling, _):
         asked = (call_unary(calling, "/s/echo", b"x" * size) for _ in range(calls))
         assert set(await asyncio.gather(*asked)) == {b"x" * size}
@@ -82,7 +84,7 @@ async def test_messages_of_all_sizes_also_at_once_and_beyond_a_window(size, call
         ("/s/what", Code.UNIMPLEMENTED, "unknown method what for service s"),
     ],
 )
-async def test_failures_arrive_as_they_were(method, code, message):
+async def test_errors_arrive_unchanged(method, code, message):
     async with connected() as (calling, _):
         with pytest.raises(CallFailed) as raised:
             await call_unary(calling, method, b"")
@@ -107,7 +109,7 @@ async def test_a_lost_connection_ends_calls_on_both_sides():
             await call_unary(calling, "/s/echo", b"")
 
 
-async def test_what_is_not_http2_ends_the_connection():
+async def test_non_http2_data_closes_the_connection():
     async with connected() as (_, serving):
         serving.data_received(b"GET / HTTP/1.1\r\n\r\n" + b"\0" * 50)
         await serving.run()

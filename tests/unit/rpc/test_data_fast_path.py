@@ -20,7 +20,7 @@ def pieces(inflow, data, streams=(1,)):
     return list(inflow.split(data, streams.__contains__))
 
 
-def test_plain_data_of_open_streams_goes_its_own_way_in_order():
+def test_plain_data_frames_of_open_streams_take_the_fast_path_in_order():
     other = frame(1, b"h", kind=1)
     last = frame(1, b"z", flags=1)
     closed = frame(3, b"c")
@@ -35,7 +35,7 @@ def test_frames_may_come_in_parts():
     assert chunks == [(0, b"P"), (0, b"R"), (0, b"I"), (1, b"abc")]
 
 
-def test_what_is_too_long_is_for_h2_to_refuse():
+def test_oversized_frames_are_left_for_h2_to_refuse():
     data = frame(1, b"x" * 101)
     assert pieces(make(), data[:50]) == [(0, data[:50])]
 

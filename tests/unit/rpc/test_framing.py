@@ -7,7 +7,7 @@ from sampan.wire.buildkit.common import AnyValue, Code, Status
 
 
 @pytest.mark.parametrize("step", [1, 3, 8, 1000])
-def test_messages_come_out_however_they_are_cut(step):
+def test_messages_are_reassembled_from_any_split(step):
     messages = [b"", b"one", b"x" * 300]
     data = b"".join(encode_frame(message) for message in messages)
     deframer = Deframer()

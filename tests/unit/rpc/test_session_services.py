@@ -31,7 +31,7 @@ async def test_secrets_by_id(offered, value):
         assert (await secrets.get("a"), await secrets.get("b")) == (value, None)
 
 
-async def test_an_agent_speaks_through_both_sockets(tmp_path):
+async def test_an_ssh_agent_is_forwarded_through_both_sockets(tmp_path):
     """step -> engine's socket -> session -> client -> agent's socket, and back."""
 
     async def answer(reader, writer):

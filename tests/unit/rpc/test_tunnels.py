@@ -12,7 +12,7 @@ async def echo(stream):
     await stream.send(b"back: " + (await stream.receive() or b"")[:10])
 
 
-async def test_calls_go_the_other_way_inside_a_call():
+async def test_reverse_calls_are_tunneled_inside_a_call():
     answers = []
 
     async def session(stream):

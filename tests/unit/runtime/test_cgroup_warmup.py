@@ -22,7 +22,7 @@ def read_moves(moves, count):
     assert received == b"0" * count
 
 
-def test_moves_are_made_again_and_again_while_one_is_expected(procs_file, monkeypatch):
+def test_warmup_moves_repeat_while_a_cgroup_move_is_expected(procs_file, monkeypatch):
     monkeypatch.setattr("sampan.runtime.cgroup_warmup.WARM_PERIOD_S", 600)
     warmth = CgroupWarmer(procs_file)
     warmth.expect_migrations()
@@ -31,7 +31,7 @@ def test_moves_are_made_again_and_again_while_one_is_expected(procs_file, monkey
         warmth.close()
 
 
-def test_the_work_of_a_runtime_is_accompanied_to_its_end(procs_file, monkeypatch):
+def test_warmup_continues_until_the_runtime_call_finishes(procs_file, monkeypatch):
     monkeypatch.setattr("sampan.runtime.cgroup_warmup.WARM_PERIOD_S", 0)
     monkeypatch.setattr("sampan.runtime.cgroup_warmup.MAX_WARM_S", 600)
     warmth = CgroupWarmer(procs_file)
@@ -40,11 +40,11 @@ def test_the_work_of_a_runtime_is_accompanied_to_its_end(procs_file, monkeypatch
         warmth.close()  # while the pipe has a reader, or the thread would wait for one
 
 
-def test_without_a_group_nothing_happens():
+def test_without_a_cgroup_nothing_happens():
     warmth = CgroupWarmer(None)
     warmth.expect_migrations()
     warmth.close()
 
 
-def test_a_group_that_refuses_is_no_error(tmp_path):
+def test_a_refused_cgroup_write_is_not_an_error(tmp_path):
     rejoin_cgroup(tmp_path / "missing")

@@ -3,7 +3,7 @@ import json
 from sampan.runtime.exec_task import ensure_crun_root
 
 
-def test_only_the_user_differs_from_what_crun_knows(tmp_path):
+def test_only_the_user_differs_from_the_stored_crun_config(tmp_path):
     kept = tmp_path / "crun" / "c1"
     kept.mkdir(parents=True)
     config = {"process": {"user": {"uid": 0, "gid": 0}}, "linux": {"seccomp": {}}}

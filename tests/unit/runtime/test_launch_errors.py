@@ -27,7 +27,7 @@ MISSING = "No such file or directory"
         ("", "x", "unknown failure", 128),
     ],
 )
-def test_causes_and_codes_are_dockers(said, command, cause, code):
+def test_causes_and_exit_codes_match_docker(said, command, cause, code):
     failure = make_launch_error(said, runtime="crun", command=command)
     assert failure.exit_code == code
     assert failure.message == (

@@ -13,7 +13,7 @@ def _tree(root, *names):
     return root
 
 
-def test_empty_mount_points_are_named(tmp_path):
+def test_empty_mount_points_are_listed_as_placeholders(tmp_path):
     lower = _tree(tmp_path / "lower", "etc/passwd")
     upper = _tree(
         tmp_path / "upper", "etc/hosts", "etc/resolv.conf", "proc/", "dev/pts/", "dev/shm/"
@@ -24,7 +24,7 @@ def test_empty_mount_points_are_named(tmp_path):
     }
 
 
-def test_what_the_user_wrote_is_never_named(tmp_path):
+def test_user_files_are_never_listed_as_placeholders(tmp_path):
     lower = _tree(tmp_path / "lower", "etc/hostname", "srv/")
     upper = _tree(tmp_path / "upper", "etc/hosts", "etc/hostname", "etc/mine", "dev/mine", "srv/")
     (upper / "etc/hosts").write_text("written by hand")
@@ -43,7 +43,7 @@ def test_an_empty_directory_of_the_users_is_not_hidden_by_a_placeholder_elsewher
     assert find_placeholders(upper, [_tree(tmp_path / "lower")]) == {".dockerenv"}
 
 
-def test_what_is_laid_is_what_docker_has_and_is_named(tmp_path):
+def test_created_placeholders_match_docker_and_are_listed(tmp_path):
     upper = _tree(tmp_path / "upper")
     create_placeholders(upper)
     laid = {".dockerenv", "etc/hosts", "etc/hostname", "etc/resolv.conf"}
@@ -53,7 +53,7 @@ def test_what_is_laid_is_what_docker_has_and_is_named(tmp_path):
     assert find_placeholders(upper, [_tree(tmp_path / "lower")]) == laid | {"etc", "etc/mtab"}
 
 
-def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path):
+def test_image_files_are_unchanged_and_image_symlinks_cannot_escape(tmp_path):
     outside = _tree(tmp_path / "outside")
     root = _tree(tmp_path / "root", "real/hosts")
     (root / "real/hosts").write_text("mine")
@@ -66,7 +66,7 @@ def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path):
     assert not list(outside.iterdir())
 
 
-def test_a_root_whose_etc_is_a_file_goes_without(tmp_path):
+def test_a_root_whose_etc_is_a_file_gets_no_etc_placeholders(tmp_path):
     root = _tree(tmp_path / "root", "etc")
     create_placeholders(root)
     assert (root / "etc").is_file()

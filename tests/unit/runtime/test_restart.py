@@ -24,14 +24,14 @@ def test_always_restarts_even_after_success_but_not_after_a_stop(name):
     assert not decide(name, stopped_by_user=True).restart
 
 
-def test_on_failure_counts():
+def test_on_failure_counts_retries():
     assert decide("on-failure").restart
     assert not decide("on-failure", exit_code=0).restart
     assert decide("on-failure", maximum=3, restart_count=2).restart
     assert not decide("on-failure", maximum=3, restart_count=3).restart
 
 
-def test_delay_doubles_up_to_a_minute_and_starts_anew_after_a_good_run():
+def test_delay_doubles_up_to_a_minute_and_resets_after_a_good_run():
     delay = 0.0
     seen = []
     for _ in range(12):

@@ -20,7 +20,7 @@ def install(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("name", RUNC_NAMES)
-def test_dockers_names_run_whatever_is_installed(install, name):
+def test_docker_runtime_names_map_to_the_installed_runtime(install, name):
     folder = install("crun")
     assert Runtimes({}).get(name).path == f"{folder}/crun"
     assert Runtimes({}, default=name).default == "crun"
@@ -44,7 +44,7 @@ def test_a_configured_runtime_is_found_in_path_and_may_be_the_default(install):
     assert runtimes.get("runc").path == f"{folder}/crun"
 
 
-def test_others_are_unknown(install):
+def test_other_runtime_names_are_unknown(install):
     with pytest.raises(Unavailable):
         Runtimes({})
     install("crun")

@@ -33,7 +33,7 @@ def test_a_copy_is_executable_and_can_never_be_changed(sealed, crun):
     os.close(again)
 
 
-def test_it_is_made_again_only_when_the_program_was_replaced(sealed, crun, tmp_path):
+def test_the_sealed_copy_is_recreated_only_when_the_program_was_replaced(sealed, crun, tmp_path):
     first = sealed.find_sealed_fd(crun)
     before = os.fstat(first).st_ino
     assert sealed.find_sealed_fd(crun) == first
@@ -44,7 +44,7 @@ def test_it_is_made_again_only_when_the_program_was_replaced(sealed, crun, tmp_p
     assert subprocess.run([f"/proc/{os.getpid()}/fd/{descriptor}"], check=False).returncode == 1
 
 
-def test_scripts_other_runtimes_and_missing_ones_have_none(sealed, crun, tmp_path):
+def test_scripts_other_runtimes_and_missing_programs_get_no_sealed_copy(sealed, crun, tmp_path):
     script = tmp_path / "crun-wrapper"
     script.write_text("#!/bin/sh\n")
     other = shutil.copy(crun, tmp_path / "runc")
@@ -52,6 +52,6 @@ def test_scripts_other_runtimes_and_missing_ones_have_none(sealed, crun, tmp_pat
         assert sealed.find_sealed_fd(str(path)) is None
 
 
-def test_with_selinux_there_is_none(crun, tmp_path):
+def test_with_selinux_there_is_no_sealed_copy(crun, tmp_path):
     (tmp_path / "enforce").write_text("1")
     assert SealedPrograms(tmp_path / "enforce").find_sealed_fd(crun) is None

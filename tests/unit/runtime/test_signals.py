@@ -20,6 +20,6 @@ def test_names_and_numbers(text, number):
 
 
 @pytest.mark.parametrize("text", ["", "0", "65", "NOSUCH", "SIGRTMIN+99", "TERM+1", "-9"])
-def test_others_are_refused(text):
+def test_invalid_signals_are_refused(text):
     with pytest.raises(InvalidArgument, match="nvalid signal"):
         parse_signal(text)

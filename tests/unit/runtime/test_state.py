@@ -15,6 +15,6 @@ from sampan.runtime.state import ContainerState, derive_state
         ({"removing": True, "dead": True}, ContainerState.DEAD),
     ],
 )
-def test_the_state_follows_from_facts(facts, expected):
+def test_the_state_is_derived_from_recorded_values(facts, expected):
     none = {"pid": 0, "started_ns": 0, "paused": False, "restarting": False}
     assert derive_state(**{**none, "removing": False, "dead": False, **facts}) is expected

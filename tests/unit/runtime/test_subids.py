@@ -42,7 +42,7 @@ def test_a_user_is_found_by_name_and_by_number(find):
     assert find("nobody", by_number, by_number) == simple(100000)
 
 
-def test_ranges_continue_each_other_in_the_order_of_the_file(find):
+def test_ranges_are_concatenated_in_file_order(find):
     rows = f"nobody:300000:1000\n{NOBODY.pw_uid}:100000:64536\n"
     assert find("nobody", rows, "nobody:5000:65536").uids == (
         IdRange(0, 300000, 1000),
@@ -55,7 +55,7 @@ def test_files_as_editors_save_them(find):
     assert find("nobody", saved, saved) == simple(100000)
 
 
-def test_the_groups_ranges_count_where_the_user_has_none(find):
+def test_the_group_ranges_apply_if_the_user_has_none(find):
     mapping = find(f"nobody:{GROUP}", "nobody:100000:65536", f"{GROUP}:7000:65536")
     assert mapping.gids == (IdRange(0, 7000, 65536),)
 
@@ -65,11 +65,11 @@ def test_a_range_needs_no_files(find):
 
 
 @pytest.mark.parametrize("text", ["", "root", "0", "root:root"])
-def test_who_is_root_is_not_remapped(find, text):
+def test_root_is_not_remapped(find, text):
     assert find(text) is None
 
 
-def test_default_makes_a_user_with_ranges_that_nobody_has(find, monkeypatch):
+def test_default_creates_a_user_with_unused_ranges(find, monkeypatch):
     monkeypatch.setattr(subids, "DEFAULT_USER", "sampan-test-nobody")
     mapping = find("default", "joe:100000:65536\nann:165536:65536", None)
     assert find.made == ["sampan-test-nobody"]
@@ -90,7 +90,7 @@ def test_default_makes_a_user_with_ranges_that_nobody_has(find, monkeypatch):
         ("nobody", NotFound, "subuid has no range for the user nobody"),
     ],
 )
-def test_what_is_missing_is_named(find, text, kind, message):
+def test_missing_entries_are_reported(find, text, kind, message):
     with pytest.raises(kind) as caught:
         find(text, "", "")
     assert message in caught.value.message

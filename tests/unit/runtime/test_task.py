@@ -14,7 +14,7 @@ class Hanging:
         raise subprocess.TimeoutExpired("crun", 20)
 
 
-async def test_who_waits_learns_of_the_end_though_the_runtime_hangs(tmp_path):
+async def test_waiters_are_notified_of_the_exit_even_if_the_runtime_hangs(tmp_path):
     process = await asyncio.create_subprocess_exec("sleep", "60")
     spec = ContainerTaskSpec(id="c1", bundle=tmp_path, state_dir=tmp_path)
     task = ContainerTask(spec, Hanging(), workers=Workers(), warmer=CgroupWarmer(None))

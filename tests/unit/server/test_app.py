@@ -75,7 +75,7 @@ def routes():
     ]
 
 
-async def test_a_client_that_has_said_all_it_will_gets_its_answer(client):
+async def test_a_half_closed_client_gets_its_response(client):
     """As `printf .. | nc -N` does: its side is shut down before the answer is there."""
     typed = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
     for request, status in (
@@ -132,7 +132,7 @@ NO_PLUGINS = "POST /plugins/pull is not supported by this engine (it has no mana
         ("POST /swarm/leave", 503, "This node is not part of a swarm"),
     ],
 )
-async def test_answers_are_dockerds_and_carry_the_engine_headers(client, head, status, body):
+async def test_responses_match_dockerd_and_carry_the_engine_headers(client, head, status, body):
     answer = await client.ask(head)
     wanted = {"message": body} if isinstance(body, str) else body
     assert (answer.status, answer.json if answer.body else None) == (status, wanted)
@@ -141,7 +141,7 @@ async def test_answers_are_dockerds_and_carry_the_engine_headers(client, head, s
     assert re.fullmatch(r"Docker/\S+ \(linux\)", answer.headers["Server"])
 
 
-def test_a_greedy_route_takes_what_no_narrower_one_wants():
+def test_a_greedy_route_matches_only_if_no_narrower_route_does():
     greedy = EngineRoute("DELETE", "/containers/{id:.*}", hello)
     narrow = EngineRoute("DELETE", "/containers/{id}/checkpoints/{name}", hello)
     table = RouteTable([greedy, narrow])
@@ -180,7 +180,7 @@ async def test_client_that_waits_for_100_continue_gets_it(client):
     assert (await reader.read()).endswith(b'{"a":2}\n')
 
 
-async def test_requests_for_routes_that_follow_wait_for_them(serve):
+async def test_requests_wait_for_routes_that_are_registered_later(serve):
     client = await serve(ROUTES, more_routes_follow=True)
     assert (await client.ask("GET /hello")).status == 200
     early = asyncio.create_task(client.ask("GET /late/a"))
@@ -194,7 +194,7 @@ async def test_requests_for_routes_that_follow_wait_for_them(serve):
     assert (await client.ask("GET /hello")).status == 200
 
 
-async def test_who_waits_for_a_route_is_told_of_the_end(serve):
+async def test_a_request_waiting_for_a_route_gets_503_at_shutdown(serve):
     client = await serve(ROUTES, more_routes_follow=True)
     early = asyncio.create_task(client.ask("GET /late/a"))
     await asyncio.sleep(0.05)

@@ -10,7 +10,7 @@ WITH_BODY = b"POST /e HTTP/1.1\r\nupgrade: tcp\r\nContent-Length: 4\r\n\r\nbody"
 
 
 @pytest.mark.parametrize("step", [1, 3, 7, 1000])
-def test_bytes_behind_an_upgrade_are_kept_however_they_are_cut(step):
+def test_bytes_after_an_upgrade_are_kept_however_they_are_split(step):
     gate = UpgradeGate()
     passed = b""
     data = WITH_BODY + b"early"
@@ -36,7 +36,7 @@ def test_ordinary_requests_pass_whole_with_their_bodies():
     assert not gate.upgrading
 
 
-def test_next_request_is_looked_at_again():
+def test_the_next_request_is_inspected_again():
     gate = UpgradeGate()
     gate.feed(PLAIN)
     gate.expect_next_request()
@@ -52,7 +52,7 @@ def test_incomplete_head_is_held_until_it_is_too_long():
 
 
 @pytest.mark.parametrize("path", ["/grpc", "/v1.41/session?x=1"])
-def test_what_follows_an_upgrade_to_http2_is_kept(path):
+def test_bytes_after_an_http2_upgrade_are_kept(path):
     gate = UpgradeGate()
     head = f"POST {path} HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n".encode()
     assert gate.feed(head + b"PRI * HTTP/2.0") == head

@@ -24,14 +24,14 @@ def host(version, **settings):
     ).HostConfig
 
 
-def test_defaults_are_those_of_their_time():
+def test_defaults_match_the_api_version():
     assert [host(version).IpcMode for version in (39, 40, 51)] == ["shareable", "", ""]
     assert host(39, IpcMode="private").IpcMode == "private"
     assert not host(24, AutoRemove=True).AutoRemove
     assert host(25, AutoRemove=True).AutoRemove
 
 
-def test_what_a_version_did_not_have_says_nothing():
+def test_fields_newer_than_the_api_version_are_ignored():
     assert host(42, Annotations={"a": "b"}).Annotations is None
     assert host(41, ConsoleSize=[1, 2]).ConsoleSize is None
     bind = MountBindOptions(NonRecursive=True, CreateMountpoint=True)
@@ -53,7 +53,7 @@ def test_what_a_version_did_not_have_says_nothing():
     assert adapt_request(request, ApiVersion(1, 44)) == request
 
 
-def test_what_would_be_dangerous_to_ignore_is_refused():
+def test_fields_that_are_unsafe_to_ignore_are_refused():
     forced = Mount(Type="bind", BindOptions=MountBindOptions(ReadOnlyForceRecursive=True))
     with pytest.raises(InvalidArgument, match="ReadOnlyForceRecursive needs API"):
         host(43, Mounts=[forced])

@@ -9,7 +9,7 @@ from sampan.wire.system import Info, PluginsInfo
 from unit.server.routers.test_unsupported import built
 
 
-def test_dockerds_names_and_what_was_observed():
+def test_metrics_have_dockerd_names_and_the_observed_values():
     info = Info(
         ID="x", Driver="overlay2", CgroupVersion="2", ServerVersion="28", Containers=3, Images=1,
         ContainersRunning=2, ContainersStopped=1, NCPU=4, MemTotal=1024,
@@ -31,6 +31,6 @@ def test_dockerds_names_and_what_was_observed():
     assert any(line.startswith("process_resident_memory_bytes ") for line in lines)
 
 
-def test_counted_routes_are_routes():
+def test_instrumented_routes_exist():
     routes = {(route.method, route.template) for route in built()}
     assert {*CONTAINER_ACTIONS, *NETWORK_ACTIONS, *BUILD_ROUTES} <= routes

@@ -50,7 +50,7 @@ async def body_of(reader):
 
 @pytest.mark.parametrize("count", [0, 1, 2, 60])
 @pytest.mark.parametrize("size", [10, 1000, len(PIECE)])
-async def test_a_long_answer_is_whole_and_the_connection_serves_on(serve, count, size):
+async def test_a_long_response_is_complete_and_the_connection_is_reusable(serve, count, size):
     def write(out):
         for _ in range(count):
             out.write(b"head")
@@ -63,7 +63,7 @@ async def test_a_long_answer_is_whole_and_the_connection_serves_on(serve, count,
         assert await body_of(reader) == (b"head" + PIECE[:size]) * count
 
 
-async def test_a_client_that_leaves_ends_the_writer(serve):
+async def test_a_client_disconnect_stops_the_writer(serve):
     write, ended = write_for_ever()
     client = await serve(saving(write))
     reader, writer = await client.send(GET)
@@ -82,7 +82,7 @@ async def test_a_server_that_stops_does_not_wait_for_a_slow_client(serve):
     assert ended.is_set()
 
 
-async def test_a_failure_on_the_way_cuts_the_answer(serve):
+async def test_a_mid_stream_failure_truncates_the_response(serve):
     def write(out):
         for _ in range(10):
             out.write(PIECE)
@@ -93,7 +93,7 @@ async def test_a_failure_on_the_way_cuts_the_answer(serve):
     assert not (await reader.read()).endswith(b"0\r\n\r\n")
 
 
-async def test_a_failure_before_the_first_byte_is_a_status(serve):
+async def test_a_failure_before_the_first_byte_returns_an_http_error_status(serve):
     def write(out):
         raise FileNotFoundError("gone")
 

@@ -85,7 +85,7 @@ async def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(serve, ca
     "request_",
     [UPLOAD, get(b"/download"), get(b"/download?outlet=1"), get(b"/attach"), get(b"/wait")],
 )
-async def test_a_client_that_is_slow_or_waits_itself_stays(serve, request_):
+async def test_a_slow_or_waiting_client_remains_connected(serve, request_):
     calls = Calls()
     client = await serve(calls.routes())
     reader, writer = await client.send(request_)

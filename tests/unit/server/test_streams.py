@@ -64,7 +64,7 @@ async def test_progress_objects_are_json_lines_and_so_is_a_late_error(client, so
 
 
 @pytest.mark.parametrize("path", ["/pull", "/tar"])
-async def test_error_before_the_first_item_is_a_status(client, source, path):
+async def test_an_error_before_the_first_item_returns_an_http_error_status(client, source, path):
     source.items = [NotFound("no such thing")]
     answer = await client.ask(f"GET {path}")
     assert (answer.status, answer.json) == (404, {"message": "no such thing"})
@@ -85,7 +85,7 @@ async def test_headers_go_out_at_once_when_asked(client, source):
     assert dechunk(await reader.read()) == b"event"
 
 
-async def test_raw_stream_that_breaks_is_cut_short(client, source):
+async def test_a_failing_raw_stream_is_truncated(client, source):
     source.items = [b"half", OSError("disk")]
     answer = await client.ask("GET /tar")
     assert answer.status == 200

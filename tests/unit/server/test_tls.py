@@ -95,7 +95,7 @@ def read_all(stream):
     return bytes(received)
 
 
-def test_half_closed_client_still_gets_what_comes(context, files):
+def test_a_half_closed_client_still_receives_data(context, files):
     def client(port):
         stream = dial(EngineAddress(f"tcp://127.0.0.1:{port}", tls=files))
         stream.sendall(b"question")
@@ -106,7 +106,7 @@ def test_half_closed_client_still_gets_what_comes(context, files):
     assert received == b"question and answer"
 
 
-def test_megabytes_go_both_ways_at_once(context, files):
+def test_large_transfers_are_full_duplex(context, files):
     data = bytes(range(256)) * (4 << 12)  # 4 MB: more than all buffers on the way
 
     def client(port):
@@ -165,7 +165,7 @@ def test_plain_http_is_answered_in_plain_http(context):
     assert made == []
 
 
-def test_vanished_client_is_lost_to_the_protocol(context, files):
+def test_a_vanished_client_triggers_connection_lost(context, files):
     def client(port):
         stream = dial(EngineAddress(f"tcp://127.0.0.1:{port}", tls=files))
         stream.sendall(b"x")

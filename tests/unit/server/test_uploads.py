@@ -38,7 +38,7 @@ async def answer_of(reader):
 
 
 @pytest.mark.parametrize("head", [LOAD, LOAD.replace(b"load", b"load?late=1")])
-async def test_chunks_may_be_cut_anywhere_and_the_connection_serves_on(serve, head):
+async def test_chunks_may_be_split_anywhere_and_the_connection_is_reusable(serve, head):
     reader, writer = await (await serve(reading())).send(b"")
     dice = random.Random(1)
     for most in (3, 20, 300_000) * 3:
@@ -56,13 +56,13 @@ async def test_chunks_may_be_cut_anywhere_and_the_connection_serves_on(serve, he
         assert await answer_of(reader) == (b"200", b"%d" % zlib.crc32(b"".join(chunks)))
 
 
-async def test_a_client_that_closes_its_side_behind_the_archive_gets_its_answer(serve):
+async def test_a_client_that_half_closes_after_the_archive_gets_its_response(serve):
     reader, writer = await (await serve(reading())).send(LOAD + b"1\r\nx\r\n0\r\n\r\n")
     writer.write_eof()
     assert await answer_of(reader) == (b"200", b"%d" % zlib.crc32(b"x"))
 
 
-async def test_a_reader_that_has_enough_answers_before_the_archives_end(serve):
+async def test_a_reader_can_respond_before_the_end_of_the_archive(serve):
     client = await serve(reading(1_000_000))
     reader, writer = await client.send(LOAD + b"%x\r\n" % 10_000_000 + bytes(2_000_000))
     status, _ = await answer_of(reader)
@@ -71,7 +71,7 @@ async def test_a_reader_that_has_enough_answers_before_the_archives_end(serve):
     assert await answer_of(reader) == (b"200", b"%d" % zlib.crc32(b"x"))
 
 
-async def test_an_archive_that_nobody_wants_is_read_to_its_end(serve):
+async def test_an_unused_archive_is_drained(serve):
     async def refuse(call):
         call.chunks()
         raise NotFound("no such container")
@@ -124,7 +124,7 @@ async def test_a_broken_upload_fails_its_reader(serve, monkeypatch, body, then, 
     assert failures == [failure]
 
 
-async def test_a_client_that_leaves_behind_its_archive_is_noticed_while_the_thread_works(serve):
+async def test_a_disconnect_after_the_upload_is_detected_while_the_thread_works(serve):
     left = asyncio.Queue()
 
     async def handler(call):

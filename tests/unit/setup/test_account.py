@@ -22,6 +22,6 @@ def test_ubuntus_restriction_is_lifted_for_this_program_alone(monkeypatch, tmp_p
     assert "sysctl" not in remedy
 
 
-def test_a_setting_is_opened_for_later_boots_too(monkeypatch):
+def test_a_setting_is_enabled_persistently(monkeypatch):
     assert "/etc/sysctl.d/" in advise(monkeypatch, {"user.max_user_namespaces": "0"})
     assert advise(monkeypatch, {"user.max_user_namespaces": "9"}) == ""

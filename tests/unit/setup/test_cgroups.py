@@ -22,26 +22,26 @@ def test_version_1_with_all_controllers_is_fine():
     assert limits.status is FindingStatus.OK
 
 
-def test_version_1_without_devices_is_not():
+def test_cgroup_v1_without_the_devices_controller_is_refused():
     hierarchies, _ = check_cgroups(v1(*(name for name in ALL if name != "devices")))
     assert hierarchies.status is FindingStatus.MISSING
     assert "devices" in hierarchies.found
 
 
-def test_a_controller_that_lacks_names_the_flags_that_need_it(tmp_path):
+def test_a_missing_controller_lists_the_flags_that_need_it(tmp_path):
     hierarchies, limits = check_cgroups(v2(tmp_path, "cpu cpuset io pids"))
     assert hierarchies.status is FindingStatus.OK
     assert (limits.status, limits.found) == (FindingStatus.OPTIONAL, "no controller memory")
     assert "--memory" in limits.why
 
 
-def test_without_a_mount_there_is_no_engine(tmp_path):
+def test_the_engine_cannot_run_without_a_cgroup_mount(tmp_path):
     hierarchies, limits = check_cgroups(CgroupLayout(CgroupVersion.V2, {}, tmp_path / "none"))
     assert (hierarchies.status, hierarchies.found) == (FindingStatus.MISSING, "not mounted")
     assert limits.status is FindingStatus.OPTIONAL
 
 
-def test_on_a_mixture_the_engine_moves_what_version_2_holds(tmp_path):
+def test_in_hybrid_mode_the_engine_moves_v2_controllers_to_v1(tmp_path):
     (tmp_path / "cgroup.controllers").write_text("memory\n")
     layout = v1(
         *(name for name in ALL if name != "memory"), version=CgroupVersion.HYBRID, unified=tmp_path

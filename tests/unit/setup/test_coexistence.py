@@ -8,7 +8,7 @@ from sampan.setup import coexistence
 from sampan.setup.findings import FindingStatus
 
 
-def test_a_socket_answers_while_somebody_listens(tmp_path):
+def test_a_socket_is_live_while_a_process_listens(tmp_path):
     path = tmp_path / "s"
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(path))
@@ -33,7 +33,7 @@ def test_other_engines_are_known_by_socket_or_bridge(tmp_path, monkeypatch):
         assert coexistence.find_engines(tmp_path) == [], "this engine has taken dockerd's place"
 
 
-def test_subnets_dodge_the_routes_of_the_machine():
+def test_subnets_avoid_host_routes():
     finding = coexistence.check_subnets([ip_network("172.17.0.0/16")], has_subnet=False)
     assert (finding.status, finding.found) == (FindingStatus.OK, "free range in 172.18.0.0/16")
 

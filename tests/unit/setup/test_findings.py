@@ -6,12 +6,12 @@ def finding(status, need=None):
     return Finding(name="x", status=status, found="", why="", need=need)
 
 
-def test_an_engine_runs_where_nothing_needed_lacks():
+def test_an_engine_runs_if_no_requirement_is_missing():
     fine = [status for status in FindingStatus if can_engine_run([finding("ok"), finding(status)])]
     assert fine == ["ok", "optional"]
 
 
-def test_needs_are_those_of_the_statuses_asked_for():
+def test_dependencies_are_selected_by_the_requested_statuses():
     findings = [finding("missing", dependencies.RUNTIME), finding("optional", dependencies.GIT)]
     assert list_needs([*findings, finding("missing")], "missing") == [dependencies.RUNTIME]
     assert list_needs(findings, "missing", "optional") == [dependencies.RUNTIME, dependencies.GIT]

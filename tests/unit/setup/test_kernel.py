@@ -21,11 +21,11 @@ CALLS = Feature("mounts", "mount calls", "binds", ())
         (CALLS, {"mounts": "not allowed"}, {}, "missing"),
     ],
 )
-def test_without_a_trial_the_configuration_answers(feature, answers, options, status):
+def test_without_a_probe_the_kernel_config_is_used(feature, answers, options, status):
     assert check_feature(feature, answers, options).status == status
 
 
-def test_a_trial_counts_for_more_than_the_configuration_which_names_the_remedy():
+def test_a_probe_overrides_the_kernel_config_which_suggests_the_fix():
     finding = check_feature(VETH, {"veth": ""}, {})
     assert (finding.status, finding.found, finding.remedy) == ("ok", "works", "")
     finding = check_feature(VETH, {"veth": "Operation not permitted"}, {"VETH": "y"})

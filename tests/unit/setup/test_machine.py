@@ -11,7 +11,7 @@ FIRST = "         0          0 4294967295\n"
 ALL_CAPABILITIES = "CapPrm:\t000001ffffffffff\nCapBnd:\t000001ffffffffff\n"
 
 
-def test_the_kernel_must_be_young_enough():
+def test_the_kernel_must_be_recent_enough():
     releases = ("5.10.0-9-amd64", "5.12.1", "6.1.0-rc2+")
     assert [machine._check_kernel_version(release).status for release in releases] == [
         "missing",
@@ -39,14 +39,16 @@ def test_root_in_a_bare_container_is_not_enough(monkeypatch):
         (1 << 20, {"overlay": ""}, FindingStatus.MISSING),
     ],
 )
-def test_the_disk_needs_overlay_and_room(tmp_path, monkeypatch, free, answers, status):
+def test_the_disk_needs_overlayfs_support_and_free_space(
+    tmp_path, monkeypatch, free, answers, status
+):
     monkeypatch.setattr(machine.shutil, "disk_usage", lambda path: SimpleNamespace(free=free))
     finding = machine.check_disk(tmp_path / "not/yet", "ext4", answers)
     assert finding.status is status
     assert "ext4" in finding.found
 
 
-def test_the_folder_that_exists_is_found(tmp_path):
+def test_the_nearest_existing_directory_is_found(tmp_path):
     assert machine.find_existing_directory(tmp_path / "a/b") == tmp_path
     assert machine.find_existing_directory(Path("/")) == Path("/")
 

@@ -26,14 +26,14 @@ def findings():
         ("etcd", "", "ok", "etcd"),
     ],
 )
-def test_a_program_is_told_with_its_version(folder, program, said, status, expected):
+def test_a_program_is_reported_with_its_version(folder, program, said, status, expected):
     write_script(folder / program, f"echo '{said}'")
     finding = findings()[program.replace("runc", "crun")]
     assert (finding.status, finding.found) == (status, expected)
     assert status != "ok" or finding.need is None
 
 
-def test_what_is_missing_says_how_to_get_it(folder):
+def test_a_missing_program_gets_an_install_hint(folder):
     results = findings()
     assert results["crun"].status is FindingStatus.MISSING
     assert results["crun"].remedy == "apt-get install -y --no-install-recommends crun"

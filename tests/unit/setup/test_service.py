@@ -8,7 +8,7 @@ from support.programs import write_script
 PROGRAM = "/opt/venv/bin/sampan"
 
 
-def test_the_packaged_path_becomes_the_programs_own(tmp_path):
+def test_the_packaged_path_is_replaced_with_the_actual_program_path(tmp_path):
     written = service.write_service_files(SYSTEMD, [PROGRAM], tmp_path)
     assert [str(path.relative_to(tmp_path)) for path in written] == [
         "etc/systemd/system/sampan.service",
@@ -21,7 +21,7 @@ def test_the_packaged_path_becomes_the_programs_own(tmp_path):
     assert written[0].stat().st_mode & 0o777 == 0o644
 
 
-def test_neither_service_hands_down_a_boundless_number_of_open_files():
+def test_neither_service_sets_an_unlimited_open_files_limit():
     """Whatever the engine starts would inherit it: 2^30 on systemd."""
     assert "\nLimitNOFILE=524288\n" in service.render_file("sampan.service", [PROGRAM])
     assert " -n 524288 " in service.render_file("sampan.openrc", [PROGRAM])
@@ -41,7 +41,7 @@ def test_the_units_of_the_deb_are_not_shadowed_by_copies(tmp_path):
     assert service.write_service_files(SYSTEMD, ["/usr/bin/sampan"], tmp_path) == []
 
 
-def test_a_program_of_several_words_is_quoted_for_systemd():
+def test_a_command_with_several_arguments_is_quoted_for_systemd():
     text = service.render_file("sampan.service", ["/my venv/100%/python", "-m", "sampan.cli"])
     assert '\nExecStart="/my venv/100%%/python" -m sampan.cli daemon -H fd://\n' in text
 
@@ -58,7 +58,7 @@ def test_openrc_gets_a_script(tmp_path):
     assert '\ncommand_args="-m sampan.cli daemon ${SAMPAN_OPTIONS:-}"\n' in text
 
 
-def test_process_1_is_known_by_its_folder(tmp_path, monkeypatch):
+def test_the_init_system_is_detected_by_its_directory(tmp_path, monkeypatch):
     monkeypatch.setattr(service.shutil, "which", lambda name: None)
     with pytest.raises(NoInitSystem):
         service.detect_init(tmp_path)
@@ -68,7 +68,7 @@ def test_process_1_is_known_by_its_folder(tmp_path, monkeypatch):
     assert service.detect_init(tmp_path) == (SYSTEMD, True)
 
 
-def test_in_an_image_the_program_tells(tmp_path, monkeypatch):
+def test_in_an_image_the_init_system_is_detected_by_its_program(tmp_path, monkeypatch):
     monkeypatch.setattr(service.shutil, "which", lambda name: name if "ctl" in name else None)
     assert service.detect_init(tmp_path) == (SYSTEMD, False)
 
@@ -82,7 +82,7 @@ def test_a_name_in_path_is_kept_as_it_is(tmp_path, monkeypatch):
     assert service.find_own_command("/x/sampan/cli/__main__.py", "/python") == module
 
 
-def test_a_command_that_fails_says_why():
+def test_a_failed_command_reports_the_reason():
     with pytest.raises(Internal, match="no good"):
         service.run_command(["sh", "-c", "echo no good; exit 3"])
     with pytest.raises(Internal, match="no-such-program"):

@@ -44,12 +44,12 @@ def counted():
     counter.connection.close()
 
 
-def test_those_who_waited_share_a_commit(counted):
+def test_queued_writes_share_a_commit(counted):
     assert write_beside(counted, ["a", "b", "c", "d"]) == [None] * 4
     assert (counted.commits, counted.names()) == (2, {"a", "b", "c", "d"})
 
 
-def test_a_write_that_fails_takes_no_other_with_it(counted):
+def test_a_failed_write_does_not_fail_other_writes(counted):
     counted.connection.execute(PUT, ["taken"])
     *others, failure, last = write_beside(counted, ["a", "b", "taken", "c"])
     assert (others, type(failure), last) == ([None, None], sqlite3.IntegrityError, None)

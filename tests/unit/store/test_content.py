@@ -14,7 +14,7 @@ def content(tmp_path):
     return ContentStore(tmp_path / "content")
 
 
-def test_what_is_put_can_be_read_by_its_digest(content):
+def test_a_stored_blob_can_be_read_by_its_digest(content):
     info = content.put(b"hello")
     assert (info.digest, info.size_bytes) == (sha256_of(b"hello"), 5)
     assert content.read(info.digest) == b"hello"
@@ -41,7 +41,7 @@ def test_leaving_without_commit_leaves_nothing(content):
     assert list(content.list()) == []
 
 
-def test_a_digest_is_not_there_before_its_commit(content):
+def test_a_blob_is_not_visible_before_its_commit(content):
     with content.writer() as writer:
         writer.write(b"data")
         assert not content.has(writer.digest)
@@ -81,7 +81,7 @@ def test_many_threads(content):
     }
 
 
-def test_what_a_dead_process_left_is_cleaned_at_start(content, tmp_path):
+def test_leftovers_of_a_dead_process_are_cleaned_at_startup(content, tmp_path):
     writer = content.writer()
     writer.write(b"half")
     content.put(b"whole")

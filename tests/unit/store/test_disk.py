@@ -28,11 +28,11 @@ def test_agrees_with_du_on_a_tree_of_all_kinds(tmp_path):
     assert measure_allocated(tmp_path / "small0") == du(tmp_path / "small0")
 
 
-def test_an_empty_directory_has_nothing_below_and_a_missing_one_is_nothing(tmp_path):
+def test_empty_and_missing_directories_have_no_content_size(tmp_path):
     assert measure_allocated(tmp_path, below_only=True) == measure_allocated(tmp_path / "no") == 0
 
 
-def test_only_the_walk_of_a_changing_tree_passes_over_what_has_gone(tmp_path):
+def test_only_the_walk_of_a_changing_tree_skips_deleted_entries(tmp_path):
     (tmp_path / "link").symlink_to("/etc")
     lenient = walk_tree(tmp_path, is_changing=True)
     strict = walk_tree(tmp_path)

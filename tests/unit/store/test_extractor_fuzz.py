@@ -122,7 +122,7 @@ def check_outside(home):
 
 @FEW
 @given(data=archives(), pack=st.sampled_from(PACK), layer=st.booleans())
-def test_archives_stay_inside_or_are_refused_in_our_words(world, data, pack, layer):
+def test_archives_extract_inside_the_root_or_raise_a_sampan_error(world, data, pack, layer):
     root = prepared(world)
     try:
         if layer:
@@ -138,7 +138,7 @@ def test_archives_stay_inside_or_are_refused_in_our_words(world, data, pack, lay
 
 @FEW
 @given(data=st.binary(max_size=2000), magic=st.sampled_from([b"", b"\x1f\x8b\x08", b"BZh9"]))
-def test_noise_is_refused_in_our_words(world, data, magic):
+def test_random_bytes_raise_a_sampan_error(world, data, magic):
     root = prepared(world)
     with suppress(SampanError):
         extract(io.BytesIO(magic + data), root)

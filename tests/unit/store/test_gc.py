@@ -45,14 +45,14 @@ def keys(store):
     return {snapshot.key for snapshot in store.snapshots.walk()}
 
 
-def test_what_images_refer_to_stays(store, collector, image):
+def test_content_referenced_by_images_is_retained(store, collector, image):
     image(b"1", b"2")
     before = set(store.content.list()), keys(store)
     assert collector.collect().freed_bytes == 0
     assert (set(store.content.list()), keys(store)) == before
 
 
-def test_what_only_a_removed_image_used_goes(store, collector, image, stages):
+def test_content_used_only_by_a_removed_image_is_deleted(store, collector, image, stages):
     kept = image(b"base", b"1")
     gone = image(b"base", b"two")
     store.images.remove(gone.id)
@@ -93,7 +93,7 @@ def test_leases_keep_content_and_snapshots_until_they_end(store, collector, imag
     assert keys(store) == set()
 
 
-def test_what_is_younger_than_a_lease_is_kept_for_it(store, collector, monkeypatch):
+def test_content_newer_than_an_active_lease_is_kept(store, collector, monkeypatch):
     monkeypatch.setattr(leases_module, "CLOCK_SLACK_NS", 10**9)
     with store.leases.hold():
         digest = store.content.put(b"new").digest
@@ -136,7 +136,7 @@ def test_many_layers_are_forgotten_in_one_commit(store, collector, image, monkey
     assert keys(store) == set()
 
 
-def test_a_layer_that_somebody_builds_on_meanwhile_stays(store, collector, image, monkeypatch):
+def test_a_layer_that_gains_a_child_during_gc_is_retained(store, collector, image, monkeypatch):
     gone = image(b"base", b"top")
     store.images.remove(gone.id)
     base, top = compute_chain_ids(gone.spec.rootfs.diff_ids)

@@ -40,7 +40,7 @@ def test_adding_again_keeps_times_and_adds_what_is_new(store, add):
     assert [child.id for child in store.images.list_children(parent.id)] == [image.id]
 
 
-def test_an_image_that_users_removed_is_theirs_again_with_a_name(store, add):
+def test_tagging_a_removed_image_makes_it_a_user_image_again(store, add):
     base = add("base")
     store.images.tag(named("base"), base.id)
     store.images.release(base.id)  # nothing is built on it: `remove` is for such
@@ -82,7 +82,7 @@ def test_digests_of_registries_are_names_too(store, add):
     assert store.images.list_digests(image.id) == []
 
 
-def test_an_image_is_found_by_whatever_a_user_may_say(store, add):
+def test_an_image_is_found_by_any_kind_of_reference(store, add):
     image = add("x")
     store.images.tag(named("reg.example:5000/ns/app:1"), image.id)
     store.images.tag(named("app"), image.id)
@@ -94,7 +94,7 @@ def test_an_image_is_found_by_whatever_a_user_may_say(store, add):
         assert store.images.resolve(text).id == image.id
 
 
-def test_a_name_wins_over_the_beginning_of_an_id(store, add):
+def test_a_name_wins_over_an_id_prefix(store, add):
     first = add("1")
     two = add("2")
     beginning = first.id.removeprefix("sha256:")[:4]
@@ -112,13 +112,13 @@ def test_a_name_wins_over_the_beginning_of_an_id(store, add):
         ("f" * 64, "sha256:" + "f" * 64),
     ],
 )
-def test_what_is_not_there_is_named_as_docker_names_it(store, text, shown):
+def test_a_missing_image_is_reported_with_the_docker_message(store, text, shown):
     with pytest.raises(NotFound) as caught:
         store.images.resolve(text)
     assert caught.value.message == f"No such image: {shown}"
 
 
-def test_beginnings_that_fit_two_images_fit_none(store, add):
+def test_an_ambiguous_id_prefix_matches_no_image(store, add):
     beginnings = [add(str(number)).id[7] for number in range(17)]
     with pytest.raises(NotFound):
         store.images.resolve(max(beginnings, key=beginnings.count))
@@ -143,7 +143,7 @@ def test_removing_forgets_names_digests_and_parenthood(store, add):
     assert store.images.find(named("q")) is None
 
 
-def test_garbage_is_no_config(store):
+def test_an_invalid_config_is_refused(store):
     with pytest.raises(InvalidArgument):
         store.images.add(b"garbage", [], size_bytes=0)
     assert list(store.content.list()) == []
@@ -157,7 +157,7 @@ def test_an_image_may_be_removed_while_it_is_pushed(store, add):
     assert store.images.find(named(f"app@{DIGEST}")) is None
 
 
-def test_all_names_are_what_each_image_says(store, add):
+def test_the_bulk_name_listing_matches_the_names_of_each_image(store, add):
     first = add("1")
     two = add("2")
     _ = add("3")
@@ -170,7 +170,7 @@ def test_all_names_are_what_each_image_says(store, add):
     assert digests == {}
 
 
-def test_images_that_are_made_here_share_their_parts(store):
+def test_locally_created_images_share_their_parts(store):
     history = (History(created="2024-01-01T00:00:00Z", created_by="LABEL a=1", empty_layer=True),)
     images = [
         store.images.add(ImageSpec(history=history, author=name), [], size_bytes=0)

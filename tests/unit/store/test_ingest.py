@@ -50,7 +50,7 @@ def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, pack, k
     store.snapshots.drop_stage(layer.stage)
 
 
-def test_try_write_says_no_instead_of_waiting(ingest):
+def test_try_write_refuses_instead_of_blocking(ingest):
     data = make_tar({"a": bytes(64 << 20)})
     taken = 0
     for at in range(0, len(data), 1 << 20):
@@ -83,7 +83,7 @@ def test_a_wrong_digest_or_size_leaves_nothing(store, ingest, wrong):
     assert list(store.content.list()) == []
 
 
-def test_a_failed_layer_does_not_block_who_goes_on_writing(ingest):
+def test_a_failed_layer_does_not_block_further_writes(ingest):
     with pytest.raises(InvalidArgument):
         for _ in range(1000):
             ingest.write(b"garbage" * 10_000)
@@ -105,6 +105,6 @@ def test_leaving_early_leaves_nothing(ingest):
     ingest.abort()  # and once more, when the fixture ends
 
 
-def test_a_finished_layer_that_nobody_got_can_still_be_discarded(ingest):
+def test_an_unclaimed_finished_layer_can_still_be_discarded(ingest):
     ingest_whole(ingest, make_tar({"a": b"x"}))
     ingest.discard()

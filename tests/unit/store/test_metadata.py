@@ -84,7 +84,7 @@ def test_a_file_of_a_newer_program_is_refused(tmp_path):
     assert (tmp_path / "db").read_bytes() == content
 
 
-def test_the_log_has_its_blocks_from_the_start(tmp_path):
+def test_the_write_ahead_log_is_preallocated(tmp_path):
     """On a full disk things can still be removed."""
     with closing(Database(tmp_path / "db")) as database:
         assert (tmp_path / "db-wal").stat().st_blocks * 512 >= RESERVED_BYTES

@@ -29,7 +29,7 @@ def leave(content, data, digest=DIGEST, size=SIZE):
         writer.suspend()
 
 
-def test_a_download_goes_on_where_it_stopped(store, partial):
+def test_a_download_resumes_where_it_stopped(store, partial):
     leave(store.content, DATA[: 2 << 20])
     assert partial() == {get_hex(DIGEST)}
     with store.content.resume(DIGEST, SIZE) as writer:
@@ -42,12 +42,12 @@ def test_a_download_goes_on_where_it_stopped(store, partial):
 
 
 @pytest.mark.parametrize("size", [1000, 0])
-def test_little_isnt_worth_keeping(store, partial, size):
+def test_a_small_partial_download_is_not_kept(store, partial, size):
     leave(store.content, DATA[:size])
     assert partial() == set()
 
 
-def test_what_isnt_kept_is_gone(store, partial):
+def test_a_partial_download_that_is_not_kept_is_deleted(store, partial):
     leave(store.content, DATA[: 2 << 20])
     with store.content.resume(DIGEST, SIZE) as writer:
         writer.hash_resumed(lambda: False)
@@ -57,7 +57,7 @@ def test_what_isnt_kept_is_gone(store, partial):
     assert partial() == set()
 
 
-def test_more_than_the_blob_has_is_dropped(store):
+def test_a_partial_download_larger_than_the_blob_is_dropped(store):
     leave(store.content, DATA)
     with store.content.resume(DIGEST, 2 << 20) as writer:
         assert writer.resumed_bytes == 0
@@ -76,7 +76,7 @@ def test_a_second_writer_has_a_file_of_its_own(store, partial):
         assert writer.resumed_bytes == 2 << 20
 
 
-def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch):
+def test_old_and_excess_partial_downloads_are_cleaned(store, partial, tmp_path, monkeypatch):
     blobs = [os.urandom(2 << 20) for _ in range(4)]
     names = [get_hex(sha256_of(blob)) for blob in blobs]
     for number, blob in enumerate(blobs):
@@ -94,7 +94,7 @@ def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("pack", [bytes, lambda data: gzip.compress(data, 1)])
-def test_a_suspended_layer_is_finished_by_the_next(store, partial, stages, pack):
+def test_a_suspended_layer_is_finished_by_the_next_download(store, partial, stages, pack):
     plain = make_tar({"a": os.urandom(6 << 20), "b": b"x"})
     data = pack(plain)
     digest = sha256_of(data)
@@ -117,7 +117,7 @@ def test_a_suspended_layer_is_finished_by_the_next(store, partial, stages, pack)
     store.snapshots.drop_stage(layer.stage)
 
 
-def test_a_suspended_resumption_keeps_what_there_was(store, partial):
+def test_suspending_a_resumed_download_keeps_the_existing_data(store, partial):
     data = make_tar({"a": DATA})
     digest = sha256_of(data)
     leave(store.content, data[: 2 << 20], digest, len(data))

@@ -21,7 +21,7 @@ def test_trees_deeper_than_any_path_are_removed(tmp_path):
     assert not root.exists()
 
 
-def test_links_are_removed_and_not_followed(tmp_path):
+def test_symlinks_are_removed_and_not_followed(tmp_path):
     (tmp_path / "kept").mkdir()
     (tmp_path / "kept/file").touch()
     root = tmp_path / "root"

@@ -61,7 +61,7 @@ def collect(store):
     return GarbageCollector(**store.stores, active=lambda: ()).collect
 
 
-def test_a_name_means_the_image_for_this_machine_or_the_one_asked_for(store, add, publish):
+def test_a_name_resolves_to_the_host_platform_or_the_requested_platform(store, add, publish):
     foreign = add(OTHER)
     own = add(HOST)
     top = publish(foreign, own)
@@ -165,7 +165,7 @@ def elsewhere(tmp_path):
     other.database.close()
 
 
-def test_all_of_it_comes_back_from_an_archive(archive, elsewhere):
+def test_a_whole_index_round_trips_through_an_archive(archive, elsewhere):
     data, digest = archive
     images, load = elsewhere
     (loaded,) = load(data)

@@ -35,14 +35,14 @@ def test_a_stage_becomes_a_layer(snapshotter):
     assert snapshotter.get(ONE).committed
 
 
-def test_a_layer_that_is_there_drops_the_second_stage(snapshotter, stages):
+def test_an_existing_layer_discards_the_duplicate_staged_layer(snapshotter, stages):
     before = stages()
     layer(snapshotter, ONE, file="g")
     assert os.listdir(snapshotter.get_upper_dir(ONE)) == ["f"]
     assert stages() == before
 
 
-def test_a_chain_is_committed_wholly_or_not_at_all(snapshotter):
+def test_a_chain_is_committed_atomically(snapshotter):
     lower = StagedLayer(snapshotter.create_stage(), TWO, None)
     upper = snapshotter.create_stage()
     with pytest.raises(NotFound):
@@ -64,7 +64,7 @@ def test_dropping_a_stage_is_idempotent_and_spares_committed_ones(snapshotter):
     assert stage.path.exists()
 
 
-def test_active_snapshots_know_what_is_below(snapshotter):
+def test_active_snapshots_know_their_lower_layers(snapshotter):
     layer(snapshotter, TWO, ONE)
     snapshotter.prepare("c", TWO)
     assert snapshotter.list_lower_dirs("c") == [
@@ -109,7 +109,7 @@ def test_commit_turns_an_active_snapshot_into_a_layer(snapshotter):
     assert (snapshotter.get_upper_dir(TWO) / "x").exists()
 
 
-def test_what_others_depend_on_cannot_be_removed(snapshotter):
+def test_a_snapshot_with_dependents_cannot_be_removed(snapshotter):
     snapshotter.prepare("c", ONE)
     with pytest.raises(Conflict):
         snapshotter.remove(ONE)
@@ -121,9 +121,7 @@ def test_what_others_depend_on_cannot_be_removed(snapshotter):
         snapshotter.get_upper_dir(ONE)
 
 
-def test_directories_that_nobody_names_are_garbage_at_start(
-    snapshotter, database, tmp_path, stages
-):
+def test_unreferenced_directories_are_removed_at_startup(snapshotter, database, tmp_path, stages):
     snapshotter.prepare("c", ONE)
     kept = stages()
     snapshotter.create_stage()  # of a process that died
@@ -131,7 +129,7 @@ def test_directories_that_nobody_names_are_garbage_at_start(
     assert stages() == kept
 
 
-def test_an_active_snapshot_whose_directory_is_lost_is_made_anew(snapshotter):
+def test_an_active_snapshot_whose_directory_is_lost_is_recreated(snapshotter):
     snapshotter.get_upper_dir(ONE).chmod(0o711)
     snapshotter.prepare("active", ONE)
     snapshotter.prepare("whole", ONE)
@@ -152,7 +150,9 @@ def test_hard_links_are_counted_once(snapshotter):
     assert snapshotter.get_usage(TWO).size_bytes == 5
 
 
-def test_the_mount_of_a_broken_off_trial_goes_before_its_folder(store, tmp_path, monkeypatch):
+def test_an_interrupted_probe_is_unmounted_before_its_directory_is_removed(
+    store, tmp_path, monkeypatch
+):
     left = tmp_path / "snapshots/trial-x"
     other = tmp_path / "snapshots/other"
     for path in (left / "t", other):

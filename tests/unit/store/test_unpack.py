@@ -28,7 +28,7 @@ def unpack(store):
     return run
 
 
-def test_missing_layers_are_extracted_and_present_ones_reused(store, unpack):
+def test_missing_layers_are_extracted_and_existing_layers_are_reused(store, unpack):
     assert unpack([], []) == 0
     assert unpack([FIRST], [ONE]) == 1
     store.content.remove(ONE.digest)  # nobody reads it again
@@ -58,7 +58,7 @@ def test_wrong_layers_commit_nothing(store, unpack, stages, *, layers, error, sa
     assert not stages()
 
 
-def test_many_callers_of_one_chain_make_one(unpack, stages):
+def test_concurrent_callers_unpack_a_chain_once(unpack, stages):
     with ThreadPoolExecutor(6) as pool:
         sizes = list(pool.map(unpack, [[FIRST, SECOND] * 2] * 6, [[ONE, TWO] * 2] * 6))
     assert (sizes, len(stages())) == ([6] * 6, 4)

@@ -13,7 +13,7 @@ WANTED = AttachmentRequest(network="app", container_id="c1", names=("shell",))
 APP = Network(id="n1", name="app", attachable=True)
 
 
-async def test_a_container_gets_a_task_of_its_node_and_the_same_again_while_it_lasts():
+async def test_a_container_gets_an_attachment_task_on_its_node_and_reuses_it():
     store = await make_store(APP)
     attach = AttachmentTasks(store).attach
     task = store.tables.find(Task, await attach("node1", WANTED))

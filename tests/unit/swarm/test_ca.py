@@ -22,7 +22,7 @@ def member(root, identity=WHO, **options):
     return ca.KeyPair(ca.sign(root, ca.make_csr(key), identity, **options), key)
 
 
-def test_a_certificate_says_who_one_is(root):
+def test_a_certificate_contains_the_node_identity(root):
     identity = member(root)
     assert ca.read_identity(identity.certificate) == WHO
     assert ca.is_signed_by(identity.certificate, root.certificate)
@@ -31,7 +31,7 @@ def test_a_certificate_says_who_one_is(root):
     assert extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature  # for TLS
 
 
-def test_the_root_is_nobody(root):
+def test_the_root_certificate_has_no_node_identity(root):
     with pytest.raises(InvalidArgument, match="not the certificate of a member"):
         ca.read_identity(root.certificate)
 
@@ -42,7 +42,7 @@ def test_a_bad_request_is_refused(root, text):
         ca.sign(root, text, WHO)
 
 
-def test_life_and_renewal(root):
+def test_certificate_lifetime_and_renewal(root):
     now = datetime(2030, 1, 1, tzinfo=UTC)
     certificate = member(root, lifetime=timedelta(days=10), now=now).certificate
     assert ca.read_expiry(certificate) == now + timedelta(days=10)
@@ -60,19 +60,19 @@ def test_a_backdated_certificate_is_renewed_by_its_time_of_issue(root):
     assert timedelta(days=4.9) < moment - now < timedelta(days=8.1)
 
 
-def test_nothing_outlives_the_root(root):
+def test_no_certificate_outlives_the_root_ca(root):
     late = datetime.now(UTC) + ca.ROOT_LIFETIME - timedelta(days=30)
     certificate = member(root, now=late).certificate
     assert ca.read_expiry(certificate) == ca.read_expiry(root.certificate)
 
 
-def test_what_the_api_shows_of_the_root(root):
+def test_root_ca_info_in_the_api(root):
     subject, key = ca.describe_root(root.certificate)
     assert base64.b64decode(subject).endswith(b"swarm-ca")
     assert key.startswith("MFkwEwYHKoZIzj0CAQ")
 
 
-def test_what_another_ca_signed_is_compared_with_what_was_asked_for():
+def test_a_certificate_from_an_external_ca_is_checked_against_the_request():
     root = ca.generate_root()
     other = ca.generate_root()
     key = ca.generate_key()

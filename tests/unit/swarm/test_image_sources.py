@@ -40,32 +40,32 @@ def swarm():
     return Store()
 
 
-def test_the_first_goes_to_the_registry_and_the_others_wait_for_it(swarm):
+def test_the_first_node_pulls_from_the_registry_and_the_others_wait(swarm):
     first, second = (swarm.task(name, TaskState.PREPARING) for name in ("n1", "n2"))
     assert swarm.sources(first) == (set(), False)
     assert swarm.sources(second) == ({"n1"}, True)
 
 
-def test_whoever_has_it_gives_it(swarm):
+def test_any_node_with_the_image_is_a_source(swarm):
     swarm.task("n1", TaskState.RUNNING)
     swarm.task("n2", TaskState.READY)
     swarm.task("n3", TaskState.PREPARING)
     assert swarm.sources(swarm.task("n4", TaskState.PREPARING)) == ({"n1", "n2"}, False)
 
 
-def test_when_the_first_fails_the_next_one_goes(swarm):
+def test_when_the_first_node_fails_the_next_node_pulls(swarm):
     swarm.task("n1", TaskState.REJECTED)
     assert swarm.sources(swarm.task("n2", TaskState.PREPARING)) == (set(), False)
 
 
 @pytest.mark.parametrize("missing", [{"state": NodeState.DOWN}, {"addr": ""}])
-def test_nodes_that_cannot_give_are_left_out(swarm, missing):
+def test_nodes_that_cannot_serve_the_image_are_excluded(swarm, missing):
     swarm.node("n1", **missing)
     swarm.task("n1", TaskState.RUNNING)
     assert swarm.sources(swarm.task("n2", TaskState.PREPARING)) == (set(), False)
 
 
-def test_a_tag_counts_for_one_version_of_one_service(swarm):
+def test_a_tagged_image_is_shared_only_within_one_version_of_one_service(swarm):
     swarm.task("n1", TaskState.RUNNING, image="app:1")
     swarm.service("other")
     swarm.task("n2", TaskState.RUNNING, image="app:1", service="other", version=2)
@@ -75,7 +75,7 @@ def test_a_tag_counts_for_one_version_of_one_service(swarm):
     assert swarm.sources(new) == ({"n4"}, False)
 
 
-def test_a_private_image_goes_to_who_has_its_credentials(swarm):
+def test_a_private_image_is_shared_only_with_holders_of_its_credentials(swarm):
     swarm.service("private", auth="secret")
     swarm.service("same", auth="secret")
     swarm.task("n1", TaskState.RUNNING, service="private")
@@ -92,7 +92,7 @@ def test_a_private_image_goes_to_who_has_its_credentials(swarm):
         sources.find("n2", ImageQuery(task=same.id))
 
 
-def test_managers_hand_a_private_image_on_by_its_credentials_only(swarm):
+def test_managers_serve_a_private_image_only_with_its_credentials(swarm):
     open_task = swarm.task("n1", TaskState.PREPARING)
     check_private_access(swarm.tables, open_task)
     swarm.service("private", auth="secret")

@@ -38,7 +38,7 @@ class _Deaf:
             await asyncio.Event().wait()
 
 
-async def test_a_component_that_does_not_end_is_named_and_the_manager_leads_again(caplog):
+async def test_a_component_that_does_not_stop_is_reported_and_the_manager_leads_again(caplog):
     roster = _Roster()
     begun = []
     task = asyncio.create_task(Leadership(roster, lambda: [_Deaf(begun)], _refuse).run())
@@ -70,7 +70,7 @@ async def _refuse():
     raise LastManager
 
 
-async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
+async def test_a_leader_that_cannot_write_steps_down():
     roster = _Roster()
     store = Store()
     handed = []
@@ -91,7 +91,7 @@ async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
     await cancel_all([task])
 
 
-async def test_it_rests_only_while_a_leader_is_known():
+async def test_polling_slows_down_only_while_a_leader_is_known():
     roster = _Roster()
     news = asyncio.Event()
     leadership = Leadership(roster, list, _refuse, news.wait)

@@ -7,7 +7,7 @@ async def _stream(task, *batches):
         yield [TaskLogLine(task_id=task, stream="stdout", time_ns=at, data=b"") for at in batch]
 
 
-async def test_lines_of_several_tasks_come_by_time_whatever_their_batches():
+async def test_lines_of_several_tasks_are_ordered_by_time_across_batches():
     streams = [_stream("a", [1, 4], [5, 9]), _stream("b", [2], [3], [4], [10, 11]), _stream("c")]
     lines = [line async for batch in merge_by_time(streams) for line in batch]
     assert (

@@ -99,13 +99,15 @@ async def test_a_node_without_a_task_has_ingress_alone():
         (TaskState.FAILED, TaskState.RUNNING, False, False),
     ],
 )
-async def test_who_is_reachable_and_who_is_led_to(state, desired, is_peer, is_backend):
+async def test_task_state_determines_peers_and_load_balancer_backends(
+    state, desired, is_peer, is_backend
+):
     network_state = await tell_first(node(1), node(2), service(), task(1), task(2, state, desired))
     assert ("10.0.1.12" in {peer.address for peer in network_state.peers}) == is_peer
     assert ("10.0.1.12" in network_state.services[0].backends) == is_backend
 
 
-async def test_tasks_of_a_node_that_is_down_are_not_led_to():
+async def test_tasks_of_a_node_that_is_down_get_no_traffic():
     network_state = await tell_first(node(1), node(2, NodeState.DOWN), service(), task(1), task(2))
     assert network_state.services[0].backends == ("10.0.1.11",)
 
@@ -116,7 +118,7 @@ async def test_round_robin_has_no_virtual_address_and_a_service_without_tasks_ke
     assert shown == [("db", "10.0.1.2", ()), ("web", "", ("10.0.1.11",))]
 
 
-async def test_a_plain_container_is_called_what_it_was_attached_with():
+async def test_a_standalone_container_has_the_names_that_it_was_attached_with():
     names = ("shell", "0123456789ab")
     network_state = await tell_first(node(1), plain(place("front", "10.0.1.30/24", aliases=names)))
     assert (network_state.tasks, network_state.services) == (
@@ -147,7 +149,7 @@ async def test_a_machine_that_joined_again_is_probed_at_its_new_address_with_its
     assert [peer.address for peer in mesh.peers if peer.node] == ["10.0.0.1", "10.0.0.2"]
 
 
-async def test_following_commits_gives_what_starting_afresh_gives():
+async def test_incremental_updates_match_a_full_rebuild():
     store, states = await swarm(node(1), node(2), service())
     with store.watch() as commits:
         for step in (
@@ -171,7 +173,7 @@ async def test_following_commits_gives_what_starting_afresh_gives():
             assert states.list_ingress_ports() == afresh.list_ingress_ports()
 
 
-async def test_a_change_touches_its_own_networks_only_and_none_if_states_do_not_show_it():
+async def test_a_change_updates_only_the_networks_whose_state_it_affects():
     """Ten thousand tasks in other networks are not looked at: none of their states is made anew."""
     store, states = await swarm(node(1), service(), task(1), Network(id="rear", name="rear", vni=3))
     front, ingress = states.list_for_node("n1")

@@ -76,7 +76,7 @@ async def test_many_keys_share_transactions_and_none_is_too_large():
     assert store.sizes[1:] == [MAX_BATCH_CHANGES, MAX_BATCH_CHANGES, 10]
 
 
-async def test_one_lost_race_costs_the_others_nothing():
+async def test_one_write_conflict_does_not_affect_other_objects():
     store = await create_networks(Store(), 5)
     store.stale.add("n3")
     part = Labelled(store)
@@ -85,7 +85,7 @@ async def test_one_lost_race_costs_the_others_nothing():
     assert await _settled(store, part, 0.1) == 5
 
 
-async def test_without_quorum_it_tries_again_each_second():
+async def test_without_quorum_the_reconciler_retries_each_second():
     store = await create_networks(Store(), 2)
     store.refusals = [NoQuorum(), NoQuorum()]
     part = Labelled(store)

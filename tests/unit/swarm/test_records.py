@@ -17,7 +17,7 @@ from sampan.wire.swarm_views import JoinRequest
         (socket.gaierror(-2, "Name or service not known"), "lookup: no such host"),
     ],
 )
-def test_no_way_to_the_manager(monkeypatch, failure, words):
+def test_an_unreachable_manager_is_reported(monkeypatch, failure, words):
     def towards(remote):
         raise failure
 

@@ -83,14 +83,14 @@ async def play(script, **parts):
     st.integers(0, 3),
     st.lists(st.tuples(st.sampled_from(STEPS), st.integers(0, 7)), max_size=12),
 )
-def test_the_laws_hold_whatever_happens(shape, parallelism, script):
+def test_the_invariants_hold_whatever_happens(shape, parallelism, script):
     order, parts = shape
     policy = {"Order": order, "Parallelism": parallelism, "FailureAction": "continue"}
     run(play(script, UpdateConfig=policy, **parts))
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_tasks_that_end_when_they_like_never_share_a_slot(swarm, seed):
+async def test_tasks_that_exit_at_arbitrary_times_never_share_a_slot(swarm, seed):
     chance = random.Random(seed)
     lives = defaultdict(lambda: chance.choice([0.0, 0.0, 0.1, 0.1, 1.0, 1.0, 7.0, None]))
     swarm.agents.behave = lambda task: Behaviour(runs_for_s=lives[task.id])

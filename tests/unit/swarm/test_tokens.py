@@ -32,7 +32,7 @@ def test_the_digest_is_of_the_pem_bytes_in_base_36():
         "SWMTKN-1-" + "0" * 50 + "-" + "0" * 25 + "-1",
     ],
 )
-def test_what_is_no_token_is_refused(text):
+def test_an_invalid_token_is_refused(text):
     with pytest.raises(InvalidArgument, match="invalid join token"):
         parse_token(text)
 

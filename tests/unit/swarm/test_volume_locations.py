@@ -73,7 +73,7 @@ async def open_places():
     yield made
 
 
-async def test_the_next_one_fetches_it_and_only_from_there(places):
+async def test_the_next_node_fetches_the_volume_only_from_its_current_node(places):
     place = places.locate("n2", ask(task="t2"))
     assert (place.source, place.addr) == ("n1", "n1:7946")
     places.check_allowed("n1", ask(task="t2", node="n2"))
@@ -85,7 +85,7 @@ async def test_the_next_one_fetches_it_and_only_from_there(places):
         places.locate("n1", ask(task="t2"))
 
 
-async def test_nobody_claims_it_while_a_task_runs_with_it(places):
+async def test_a_volume_cannot_be_claimed_while_a_task_uses_it(places):
     with pytest.raises(VolumeBusy, match="still in use by task"):
         await places.take("n2", "t2")
     await places.reach("t1", TaskState.SHUTDOWN)
@@ -93,7 +93,7 @@ async def test_nobody_claims_it_while_a_task_runs_with_it(places):
     assert (places.record.node_id, places.record.mark) == ("n2", "m")
 
 
-async def test_what_was_fetched_before_another_start_there_is_refused(places):
+async def test_a_copy_fetched_before_another_start_on_the_source_node_is_refused(places):
     await places.reach("t1", TaskState.FAILED)
     seen = places.locate("n2", ask(task="t2"))
     await places.store.apply(Create(task("t3", "n1", TaskState.STARTING)))
@@ -104,7 +104,7 @@ async def test_what_was_fetched_before_another_start_there_is_refused(places):
         await places.claim("n2", late)
 
 
-async def test_the_old_content_goes_when_the_new_task_runs(places):
+async def test_the_old_content_is_removed_when_the_new_task_runs(places):
     await places.reach("t1", TaskState.SHUTDOWN)
     await places.take("n2", "t2", mark="m")
     assert await places.collect_outdated("n1", [DATA]) == {}
@@ -113,7 +113,7 @@ async def test_the_old_content_goes_when_the_new_task_runs(places):
     assert await places.collect_outdated("n2", [DATA]) == {}
 
 
-async def test_what_somebody_went_on_without_is_set_aside(places):
+async def test_data_abandoned_by_a_forced_move_is_set_aside(places):
     await places.store.apply(Create(task("t4", "n2", TaskState.RUNNING, "force")))
     await places.send("n1", "n2")
     await change(places.store, node("n1"), status=NodeStatus(state=NodeState.DOWN))
@@ -122,12 +122,12 @@ async def test_what_somebody_went_on_without_is_set_aside(places):
     assert await places.collect_outdated("n1", [DATA]) == {DATA: "set aside"}
 
 
-async def test_a_copy_that_was_asked_for_stays(places):
+async def test_a_requested_copy_is_retained(places):
     await places.send("n1", "n2")
     assert await places.collect_outdated("n2", [DATA]) == {}
 
 
-async def test_a_copy_of_a_move_that_was_given_up_goes(places):
+async def test_the_copy_of_an_abandoned_move_is_removed(places):
     await places.record_copy("n2", ask(task="t2", mark="m", node="n1"))
     assert await places.collect_outdated("n2", [DATA]) == {}
     await places.change("t2", desired_state=TaskState.SHUTDOWN)
@@ -135,7 +135,7 @@ async def test_a_copy_of_a_move_that_was_given_up_goes(places):
     assert places.record.copies == {}
 
 
-async def test_only_the_node_that_has_it_sends_it(places):
+async def test_only_the_node_that_has_the_volume_sends_it(places):
     target = await places.record_offer("n1", ask(node="n2"))
     assert (target.node, target.addr) == ("n2", "n2:7946")
     with pytest.raises(Conflict, match="is on node n1: send it from there"):
@@ -153,7 +153,7 @@ async def test_a_copy_without_a_task_needs_an_offer(places, name, source):
     assert places.store.tables.all(Volume) == before
 
 
-async def test_an_offer_counts_once(places):
+async def test_an_offer_is_valid_once(places):
     await places.send("n1", "n2")
     with pytest.raises(Denied, match="hasn't offered"):
         await places.record_copy("n2", ask(mark="newer", node="n1"))
@@ -162,7 +162,7 @@ async def test_an_offer_counts_once(places):
 @pytest.mark.parametrize(
     "trust", [{"role": "manager"}, {"spec": NodeSpec(Labels={SEND_VOLUMES_LABEL: "true"})}]
 )
-async def test_a_worker_sends_other_volumes_only_with_a_managers_word(places, trust):
+async def test_a_worker_sends_other_volumes_only_with_manager_permission(places, trust):
     with pytest.raises(Denied, match=f"--label-add {SEND_VOLUMES_LABEL}=true n1"):
         await places.send("n1", "n2", "planted")
     await change(places.store, node("n1"), **trust)
@@ -170,7 +170,7 @@ async def test_a_worker_sends_other_volumes_only_with_a_managers_word(places, tr
     assert places.store.tables.find_named(Volume, "planted").node_id == "n1"
 
 
-async def test_a_former_task_gives_no_right_to_the_volume(places):
+async def test_a_previous_task_grants_no_access_to_the_volume(places):
     await places.change("t2", desired_state=TaskState.SHUTDOWN)
     with pytest.raises(Denied):
         places.check_allowed("n1", ask(task="t2", node="n2"))
@@ -178,7 +178,7 @@ async def test_a_former_task_gives_no_right_to_the_volume(places):
         await places.record_copy("n2", ask(task="t2", mark="m", node="n1"))
 
 
-async def test_a_task_does_not_say_where_its_volume_is(places):
+async def test_a_task_does_not_determine_the_location_of_its_volume(places):
     await places.store.apply(Remove(places.record))
     await places.record_copy("n2", ask(task="t2", mark="m", node="nosuchnode"))
     assert places.record.node_id == "n1"

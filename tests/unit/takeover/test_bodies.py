@@ -35,7 +35,7 @@ def inspect(identifier="a" * 64, name="web", *, host=None, networks=None, **more
     }
 
 
-def test_volumes_made_for_the_container_are_named_or_it_would_get_new_ones():
+def test_anonymous_volumes_are_referenced_by_name_so_that_they_are_reused():
     mounts = [
         {"Type": "volume", "Name": "f00", "Destination": "/data", "RW": True},
         {"Type": "volume", "Name": "named", "Destination": "/named", "RW": True},
@@ -75,7 +75,7 @@ def test_references_to_other_containers_and_networks_are_by_name():
     )
 
 
-def test_only_what_was_asked_of_a_network_is_asked_again():
+def test_only_explicit_endpoint_settings_are_carried_over():
     wished = {"IPAMConfig": {"IPv4Address": "10.0.0.9"}, "Aliases": ["database"]}
     given = {"IPAddress": "10.0.0.9", "EndpointID": "e", "MacAddress": "02:42:0a:00:00:09"}
     networks = {
@@ -91,13 +91,13 @@ def test_only_what_was_asked_of_a_network_is_asked_again():
     assert render(inspect(networks={"bridge": {}}))[1] == {}
 
 
-def test_the_default_runtime_is_the_new_engines_own():
+def test_the_default_runtime_maps_to_the_default_of_the_new_engine():
     for old, new in (("runc", ""), ("runsc", "runsc")):
         made, _ = render(inspect(host={"Runtime": old}), runtime="runc")
         assert made["HostConfig"].get("Runtime", "") == new
 
 
-def test_a_network_is_asked_for_with_its_addresses():
+def test_a_network_is_created_with_its_addresses():
     pool = {"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1", "AuxiliaryAddresses": None}
     network = {"Name": "apps", "Id": "x", "Driver": "bridge", "IPAM": {"Config": [pool]}}
     network |= {"Options": {"o": "1"}, "Labels": {"a": "b"}, "Scope": "local"}
@@ -106,7 +106,7 @@ def test_a_network_is_asked_for_with_its_addresses():
     assert (body["Options"], body["Labels"]) == ({"o": "1"}, {"a": "b"})
 
 
-def test_who_is_needed_comes_first():
+def test_dependencies_come_first():
     web = inspect("1" * 64, "web", host={"Links": ["/db:/web/db"]})
     side = inspect("2" * 64, "side", host={"NetworkMode": f"container:{'1' * 64}"})
     db = inspect("3" * 64, "db")
@@ -127,13 +127,13 @@ def test_fixed_addresses_are_taken_before_others_are_given_out():
     assert order == ["/last", "/first", "/second"]
 
 
-def test_a_volume_comes_without_its_quota():
+def test_a_volume_is_migrated_without_its_quota():
     options = {"type": "none", "device": "/srv", "o": "bind", "size": "5G"}
     made = define_volume(VolumeView(Name="data", Options=options))
     assert made.DriverOpts == {"type": "none", "device": "/srv", "o": "bind"}
 
 
-def test_settings_and_labels_of_the_image_stay_with_the_image():
+def test_image_settings_and_labels_are_not_copied_to_the_container():
     image = {"Env": ["VERSION=1"], "Cmd": ["run-1"], "Labels": {"org.sampan.update": "digest"}}
     made, _ = render(inspect(Config={**image, "Env": ["A=1", "VERSION=1"]}), **image)
     assert (made["Env"], made["Cmd"], made["Labels"]) == (["A=1"], None, {})

@@ -80,7 +80,7 @@ def moving(monkeypatch, journal, old, ours=None):
     return DockerMigration(Engine(), ours or Engine(), journal, Report())
 
 
-def test_images_that_came_or_were_pruned_are_brought_before_dockerd_ends(monkeypatch, journal):
+def test_new_or_pruned_images_are_copied_before_dockerd_stops(monkeypatch, journal):
     kept, pruned, late = (ImageItem(name, [], 1) for name in ("kept", "pruned", "late"))
     journal.data.images = {"kept": "kept", "pruned": "pruned"}
     loaded = []
@@ -96,7 +96,9 @@ def test_images_that_came_or_were_pruned_are_brought_before_dockerd_ends(monkeyp
 
 
 @pytest.mark.parametrize(("arrived", "started"), [(False, []), (True, []), (False, ["ours"])])
-def test_whole_data_is_copied_again_unless_it_is_used_here(monkeypatch, journal, arrived, started):
+def test_completely_copied_data_is_copied_again_unless_sampan_uses_it(
+    monkeypatch, journal, arrived, started
+):
     """Docker has run on meanwhile."""
     data = journal.data
     used = arrived or bool(started)
@@ -109,7 +111,7 @@ def test_whole_data_is_copied_again_unless_it_is_used_here(monkeypatch, journal,
     assert (journal.data.volumes, bool(journal.data.filled)) == ({"data": used}, used)
 
 
-def test_what_was_paused_is_paused_after_an_interruption(monkeypatch, journal):
+def test_paused_containers_remain_paused_after_an_interruption(monkeypatch, journal):
     journal.data.stage = TakeOverStage.SWITCHING
     journal.data.old = inventory(container("was", Paused=True), container("is", Paused=True))
     now = inventory(container("was", running=False, Paused=False), container("is", Paused=False))
@@ -117,7 +119,7 @@ def test_what_was_paused_is_paused_after_an_interruption(monkeypatch, journal):
     assert [entry["State"]["Paused"] for entry in journal.data.old.running] == [True, False]
 
 
-def test_what_ran_dockerd_is_noted_before_it_ends(monkeypatch, journal):
+def test_the_service_that_ran_dockerd_is_recorded_before_dockerd_stops(monkeypatch, journal):
     def end(path, units):
         raise KeyboardInterrupt
 
@@ -128,7 +130,7 @@ def test_what_ran_dockerd_is_noted_before_it_ends(monkeypatch, journal):
     assert JournalFile(journal.directory).data.service == "systemd"
 
 
-def test_a_way_back_that_goes_on_later_knows_what_is_new(monkeypatch, journal):
+def test_a_resumed_migration_back_to_docker_recognizes_new_containers(monkeypatch, journal):
     """Only the first run saw the restart policy, and who ran."""
     data = journal.data
     data.stage = TakeOverStage.RETURNING
@@ -148,7 +150,7 @@ def test_a_way_back_that_goes_on_later_knows_what_is_new(monkeypatch, journal):
     assert old.containers[0]["HostConfig"]["RestartPolicy"] == {"Name": "always"}
 
 
-def test_one_container_that_cannot_start_keeps_no_other():
+def test_one_container_that_cannot_start_blocks_no_other():
     state = {"State": {"Running": False}}
     docker = Engine({f"/containers/{name}/json": state for name in ("bad", "good")})
     docker.found["/containers/bad/start"] = EngineError(500, "port is taken")
@@ -159,13 +161,13 @@ def test_one_container_that_cannot_start_keeps_no_other():
     assert "port is taken" in report[0]
 
 
-def test_two_at_once_are_refused(journal):
+def test_concurrent_migrations_are_refused(journal):
     journal.lock()
     with pytest.raises(MigrationInProgress):
         JournalFile(journal.directory).lock()
 
 
-def test_settings_from_docker_go_when_docker_runs_again_unless_they_were_changed(tmp_path):
+def test_migrated_settings_are_removed_when_docker_runs_again_unless_changed(tmp_path):
     same = tmp_path / "same"
     changed = tmp_path / "changed"
     same.write_text("{}")
@@ -188,7 +190,7 @@ def test_a_container_whose_name_is_taken_is_never_left_out_silently(journal):
     assert engine.posted == []
 
 
-def test_an_image_that_docker_has_lost_is_what_a_container_has():
+def test_an_image_that_docker_has_lost_is_recreated_from_its_container():
     """Docker 29: its tag went to another one while the container ran."""
     lone = container("lone")
     hidden = container("hidden")
@@ -202,7 +204,7 @@ def test_an_image_that_docker_has_lost_is_what_a_container_has():
     assert images == [ImageItem("sha256:lost", [], 0, "lone"), ImageItem("sha256:below", [], 5)]
 
 
-def test_a_volume_that_does_not_fit_leaves_no_part(monkeypatch, journal, tmp_path):
+def test_a_volume_that_does_not_fit_leaves_no_partial_copy(monkeypatch, journal, tmp_path):
     def fill(mirror):
         raise OSError(errno.ENOSPC, "No space left on device")
 

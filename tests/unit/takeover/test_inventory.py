@@ -11,19 +11,19 @@ from sampan.takeover.inventory import (
 USERNS = {"SecurityOptions": ["name=seccomp,profile=default", "name=userns"]}
 
 
-def test_dockerd_with_remapped_users_is_known_by_the_place_of_its_data():
+def test_userns_remap_of_dockerd_is_detected_from_its_data_root():
     shift = find_userns_remap({**USERNS, "DockerRootDir": "/var/lib/docker/3000000000.3000000001"})
     assert shift == IdMap((IdRange(0, 3000000000, 65536),), (IdRange(0, 3000000001, 65536),))
 
 
-def test_others_keep_the_owners_that_containers_see():
+def test_other_engines_keep_the_owners_that_containers_see():
     assert find_userns_remap({**USERNS, "DockerRootDir": "/var/lib/sampan"}) is None
     assert (
         find_userns_remap({"SecurityOptions": [], "DockerRootDir": "/var/lib/docker/1.1"}) is None
     )
 
 
-def test_what_cannot_move_says_why():
+def test_objects_that_cannot_be_migrated_report_the_reason():
     config = {"Name": "/web.1.x", "Config": {"Labels": None}, "HostConfig": {"AutoRemove": False}}
     assert explain_unmovable_container(config) == ""
     assert "--rm" in explain_unmovable_container({**config, "HostConfig": {"AutoRemove": True}})
@@ -35,7 +35,7 @@ def test_what_cannot_move_says_why():
     assert explain_unmovable_volume({"Driver": "rexray"})
 
 
-def test_data_that_is_mounted_from_elsewhere_stays_there():
+def test_externally_mounted_data_is_not_moved():
     assert has_local_data({"Options": None})
     assert not has_local_data({"Options": {"type": "nfs", "device": ":/x", "o": "addr=1.2.3.4"}})
 

@@ -38,11 +38,11 @@ def test_only_changes_are_kept_and_deletions_with_them(tmp_path):
 
 
 @pytest.mark.parametrize("container", [{}, {"GraphDriver": None}, {"GraphDriver": {"Data": None}}])
-def test_an_engine_may_not_say_where_changes_lie(container):
+def test_an_engine_may_not_report_the_writable_layer_path(container):
     assert layers.read_upper_path(container) is None
 
 
-def test_a_mount_tells_where_changes_lie(tmp_path):
+def test_the_writable_layer_path_is_read_from_the_mount(tmp_path):
     upper = tmp_path / "my data" / "4" / "fs"
     upper.mkdir(parents=True)
     written = str(upper).replace(" ", "\\040")
@@ -56,7 +56,7 @@ def test_a_mount_tells_where_changes_lie(tmp_path):
     assert layers.parse_upper_from_mountinfo(mounts, "other") is None, "of another mount namespace"
 
 
-def test_logs_go_on_under_the_new_id(tmp_path):
+def test_logs_continue_under_the_new_id(tmp_path):
     old = tmp_path / "old"
     home = tmp_path / "new"
     old.mkdir()
@@ -69,7 +69,7 @@ def test_logs_go_on_under_the_new_id(tmp_path):
         assert sorted(path.name for path in home.iterdir()) == names
 
 
-def test_mount_points_stay_behind(tmp_path):
+def test_mount_points_are_not_migrated(tmp_path):
     """Docker would show them as changes of the container's."""
     upper, lower, target = (tmp_path / name for name in ("upper", "lower", "target"))
     for folder in (upper / "etc", lower / "etc", upper / "dev/pts", upper / "srv", target):

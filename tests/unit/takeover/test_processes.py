@@ -36,7 +36,7 @@ def test_a_service_of_another_name_is_refused(monkeypatch, tmp_path, main_pid, e
         processes.check_no_foreign_unit("/x", processes.DOCKER_UNITS, tmp_path)
 
 
-def test_a_service_is_disabled_too_or_it_would_come_back(monkeypatch, tmp_path):
+def test_a_service_is_also_disabled_so_that_it_does_not_restart(monkeypatch, tmp_path):
     ran = []
     monkeypatch.setattr(processes, "_UNIT_DIRECTORIES", (tmp_path,))
     monkeypatch.setattr(processes, "find_listener_pid", lambda path: 1)
@@ -61,7 +61,7 @@ def test_bridges_are_named_as_docker_names_them():
 
 @pytest.mark.parametrize("network", ["bridge", "app"])
 @pytest.mark.parametrize(("name", "made"), [("docker0", True), ("sampan0", True), ("br0", False)])
-def test_a_bridge_of_the_machine_stays(network, name, made):
+def test_a_host_bridge_is_retained(network, name, made):
     network = {"Name": network, "Driver": "bridge", "Id": "f" * 64}
     network["Options"] = {"com.docker.network.bridge.name": name}
     assert processes.is_engine_bridge(network) is made

@@ -49,7 +49,7 @@ def pass_on(first, two, mark, *, cut=0):
     return sent
 
 
-def test_a_copy_waits_until_it_is_put_in_place(nodes):
+def test_a_copy_is_staged_until_it_is_installed(nodes):
     first, two = nodes
     pass_on(first, two, "m1")
     assert two.store.find("data") is None
@@ -60,7 +60,7 @@ def test_a_copy_waits_until_it_is_put_in_place(nodes):
     assert (two.store.mountpoint("data") / "large").stat().st_nlink == 1
 
 
-def test_a_copy_that_breaks_off_leaves_the_one_before(nodes):
+def test_an_interrupted_copy_keeps_the_previous_copy(nodes):
     first, two = nodes
     pass_on(first, two, "m1")
     (first.store.mountpoint("data") / "small").write_text("new")
@@ -71,7 +71,7 @@ def test_a_copy_that_breaks_off_leaves_the_one_before(nodes):
     assert two.read("data", "small") == "old"
 
 
-def test_a_crash_while_it_is_put_in_place_is_made_good(nodes):
+def test_a_crash_while_a_copy_is_installed_is_recovered(nodes):
     first, two = nodes
     pass_on(first, two, "m1")
     two.store.replace("data", two.copies._get_directory("data") / "m1")
@@ -80,7 +80,7 @@ def test_a_crash_while_it_is_put_in_place_is_made_good(nodes):
     assert two.copies.find("data").placed_ns
 
 
-def test_a_volume_in_use_is_the_beginning_of_the_next_copy_while_unchanged(nodes):
+def test_an_installed_volume_is_the_base_of_the_next_copy_while_unchanged(nodes):
     first, two = nodes
     pass_on(first, two, "m1")
     two.copies.install("data")

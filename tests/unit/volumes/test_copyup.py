@@ -29,7 +29,7 @@ def meddle(monkeypatch, when, plant):
     monkeypatch.setattr(copyup, "_make_tar_entry", meddled)
 
 
-def test_a_folder_that_becomes_a_link_is_not_followed_out(trees, monkeypatch):
+def test_a_directory_that_becomes_a_symlink_is_not_followed_out(trees, monkeypatch):
     source, target, outside = trees
 
     def plant():
@@ -42,7 +42,7 @@ def test_a_folder_that_becomes_a_link_is_not_followed_out(trees, monkeypatch):
     assert [path.name for path in outside.iterdir()] == ["file"]
 
 
-def test_a_planted_link_is_not_written_through(trees, monkeypatch):
+def test_a_planted_symlink_is_not_written_through(trees, monkeypatch):
     source, target, outside = trees
     link = target / "folder/file"
     meddle(monkeypatch, "folder/file", lambda: link.symlink_to(outside / "file"))
@@ -62,7 +62,7 @@ def test_deep_trees_are_copied_whole(trees):
     assert (target / folder.relative_to(source) / "f").read_text() == "x"
 
 
-def test_special_files_and_attributes_come_along(trees):
+def test_special_files_and_attributes_are_copied(trees):
     source, target, _ = trees
     os.mkfifo(source / "fifo", 0o640)
     os.setxattr(source / "folder/file", "user.mark", b"1")

@@ -5,7 +5,7 @@ from sampan.volumes.directories import compute_tree_signature
 SIZE = attrgetter("st_size")
 
 
-def test_a_signature_changes_with_any_name_or_fact_below(tmp_path):
+def test_a_signature_changes_with_any_name_or_metadata_in_the_tree(tmp_path):
     (tmp_path / "deep").mkdir()
     file = tmp_path / "deep/file"
     seen = set()

@@ -71,7 +71,7 @@ def test_a_write_to_a_mapped_file_between_the_passes_is_saved(folder, take):
     assert (saved.folder / "_data/file").read_text() == "new"
 
 
-def test_a_way_back_that_fails_leaves_the_place_as_it_was(folder, snapshots, take, monkeypatch):
+def test_a_failed_revert_leaves_the_mount_source_unchanged(folder, snapshots, take, monkeypatch):
     saved = take()
     (folder / "file").write_text("migrated")
     (folder / "added").touch()
@@ -82,7 +82,9 @@ def test_a_way_back_that_fails_leaves_the_place_as_it_was(folder, snapshots, tak
     assert ((folder / "file").read_text(), (folder / "added").exists()) == ("migrated", True)
 
 
-def test_a_way_back_that_can_go_neither_on_nor_back_says_so(folder, snapshots, take, monkeypatch):
+def test_a_revert_that_can_neither_finish_nor_be_undone_is_reported(
+    folder, snapshots, take, monkeypatch
+):
     saved = take()
     (folder / "file").write_text("migrated")
     break_copies_back(monkeypatch, OSError(errno.EIO, "broken"), times=2)
@@ -90,7 +92,7 @@ def test_a_way_back_that_can_go_neither_on_nor_back_says_so(folder, snapshots, t
         snapshots.restore_snapshot(saved, KEPT)
 
 
-def test_a_way_back_after_a_crash_keeps_the_first_content_and_later_writes(
+def test_a_revert_after_a_crash_keeps_the_original_content_and_later_writes(
     folder, snapshots, take, monkeypatch
 ):
     saved = take()
@@ -109,7 +111,7 @@ def test_a_way_back_after_a_crash_keeps_the_first_content_and_later_writes(
 
 
 @pytest.mark.parametrize("swapped", ["the place", "its parent"])
-def test_a_link_in_the_place_of_a_folder_leads_no_copy_elsewhere(store, tmp_path, swapped):
+def test_a_symlink_that_replaces_a_directory_cannot_redirect_a_copy(store, tmp_path, swapped):
     place = tmp_path / "html/uploads"
     private = tmp_path / "private/uploads"
     for folder in (place, private):
@@ -127,7 +129,9 @@ def test_a_link_in_the_place_of_a_folder_leads_no_copy_elsewhere(store, tmp_path
     assert (private / "payroll").exists()
 
 
-def test_a_file_in_the_place_of_a_folder_gets_no_links_target(folder, snapshots, take, tmp_path):
+def test_a_file_that_replaces_a_directory_is_not_filled_from_a_symlink_target(
+    folder, snapshots, take, tmp_path
+):
     (tmp_path / "shadow").write_text("secret")
     (folder / folder.name).symlink_to(tmp_path / "shadow")
     saved = take()
@@ -156,21 +160,21 @@ def test_a_process_with_an_open_or_mapped_file_is_found(folder, snapshots, holdi
         assert bool(snapshots.find_holder(writers_only=True)) == is_writer
 
 
-def test_limits_hold_unless_a_snapshot_is_asked_for(snapshots, monkeypatch):
+def test_limits_apply_unless_a_snapshot_is_requested_explicitly(snapshots, monkeypatch):
     assert snapshots.find_obstacle(is_limited=True) is None
     monkeypatch.setattr(location_snapshots, "MAX_AUTO_SNAPSHOT_FILES", 0)
     assert "it has over 1GB or 0 files" in snapshots.find_obstacle(is_limited=True).reason
     assert snapshots.find_obstacle(is_limited=False) is None
 
 
-def test_the_hosts_own_paths_get_no_snapshot(store, folder):
+def test_host_system_paths_get_no_snapshot(store, folder):
     for path in ("/", "/etc", str(folder.parent)):
         snapshots = LocationSnapshots(store, resolve_location(store, "", path))
         assert snapshots.find_obstacle(is_limited=False).reason == "the host also writes to it"
     assert not any(resolve_location(store, "", path).has_files for path in ("/dev/null", "/run"))
 
 
-def test_a_place_has_its_links_resolved_and_a_socket_is_none(store, folder, tmp_path):
+def test_a_mount_source_has_its_symlinks_resolved_and_sockets_are_excluded(store, folder, tmp_path):
     (tmp_path / "current").symlink_to("data")
     place = resolve_location(store, "", f"{tmp_path}/current/./db")
     assert (place.path, place.links) == (folder / "db", (tmp_path / "current",))

@@ -101,7 +101,7 @@ def test_another_driver_for_the_same_name_conflicts(store):
         store.create("data", driver="other")
 
 
-def test_copy_up_keeps_owners_modes_links_and_fills_only_empty_volumes(store, tmp_path):
+def test_copy_up_keeps_owners_modes_symlinks_and_fills_only_empty_volumes(store, tmp_path):
     source = tmp_path / "image"
     (source / "sub").mkdir(parents=True)
     (source / "sub" / "f").write_text("x")
@@ -131,7 +131,7 @@ def test_removal_is_not_stopped_by_depth(store, monkeypatch):
     assert not volume.mountpoint.parent.exists()
 
 
-def test_only_what_a_missing_container_left_is_swept(store, tmp_path):
+def test_only_leftovers_of_missing_containers_are_removed(store, tmp_path):
     def made(name=None, owner=""):
         return store.create(name, owner=owner)[0].name
 
@@ -183,7 +183,7 @@ def test_an_empty_directory_of_a_volume_is_filled(store, tmp_path):
     assert (volume.mountpoint / "sub").stat().st_mode & 0o777 == 0o751
 
 
-def test_a_renaming_that_was_cut_can_be_repeated(store, monkeypatch):
+def test_an_interrupted_rename_can_be_retried(store, monkeypatch):
     volume, _ = store.create("data")
     (volume.mountpoint / "file").write_text("kept")
     with monkeypatch.context() as cut, pytest.raises(KeyboardInterrupt):
@@ -205,7 +205,7 @@ def mounted(monkeypatch):
     return mount_points
 
 
-def test_a_share_stays_mounted_until_its_last_user_has_gone(store, mounted):
+def test_a_share_remains_mounted_until_its_last_user_releases_it(store, mounted):
     volume, _ = store.create("share", options={"type": "tmpfs", "device": "tmpfs"})
     store.mounter.acquire(volume, "ending")
     store.mounter.acquire(volume, "starting")
@@ -217,7 +217,7 @@ def test_a_share_stays_mounted_until_its_last_user_has_gone(store, mounted):
     assert mounted == []
 
 
-def test_a_server_that_does_not_answer_holds_up_no_other_volume(store, monkeypatch):
+def test_an_unresponsive_server_blocks_no_other_volume(store, monkeypatch):
     asked = Event()
     answers = Event()
 

@@ -66,13 +66,13 @@ def fill(root):
         os.chown(root / "deep/er/one", 1234, 4321)
 
 
-def test_everything_arrives_as_it_was(home, tmp_path):
+def test_a_tree_is_transferred_unchanged(home, tmp_path):
     fill(home)
     send(home, tmp_path / "there")
     assert facts(tmp_path / "there") == facts(home)
 
 
-def test_holes_stay_holes(home, tmp_path):
+def test_sparse_files_remain_sparse(home, tmp_path):
     with (home / "disk.img").open("wb") as out:
         out.seek(50 << 20)
         out.write(b"end")
@@ -87,7 +87,7 @@ def test_holes_stay_holes(home, tmp_path):
         assert file.read(4) == b"end\0"
 
 
-def test_the_second_time_only_changes_travel(home, tmp_path):
+def test_the_second_transfer_sends_only_changes(home, tmp_path):
     fill(home)
     (home / "large").write_bytes(bytes(1 << 20))
     first = send(home, tmp_path / "1")
@@ -100,7 +100,7 @@ def test_the_second_time_only_changes_travel(home, tmp_path):
     assert (tmp_path / "1/deep/er/one").read_text() == "1" * 5000  # the earlier copy stays whole
 
 
-def test_a_new_name_of_an_old_file_is_a_link_again(home, tmp_path):
+def test_a_new_hard_link_to_an_old_file_arrives_as_a_hard_link(home, tmp_path):
     (home / "z").mkdir()
     (home / "z/file").write_text("x")
     os.link(home / "z/file", home / "m")
@@ -117,7 +117,7 @@ def test_a_file_that_changed_just_now_is_sent_again(home, tmp_path, monkeypatch)
     assert first.signatures == {}
 
 
-def test_a_stream_that_broke_off_is_no_tree(home, tmp_path):
+def test_a_truncated_stream_is_refused(home, tmp_path):
     fill(home)
     out = io.BytesIO()
     TreeSender(home, {}).write(out)

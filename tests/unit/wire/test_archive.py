@@ -18,7 +18,7 @@ from sampan.wire.archive import PathStat, convert_mode
         (stat.S_IFCHR | 0o600, 1 << 26 | 1 << 21 | 0o600),
     ],
 )
-def test_modes_are_gos(mode, expected):
+def test_file_modes_match_go(mode, expected):
     assert convert_mode(mode) == expected
 
 

@@ -19,7 +19,7 @@ def test_a_stop_timeout_of_zero_is_kept_apart_from_none():
     assert b"StopTimeout" not in encode(ContainerConfig())
 
 
-def test_map_keys_with_null_values_stay():
+def test_map_keys_with_null_values_are_retained():
     body = b'{"ExposedPorts":{"80/tcp":null},"HostConfig":{"PortBindings":{"80/tcp":null}}}'
     request = decode(body, CreateRequest)
     assert request.ExposedPorts == {"80/tcp": {}}
@@ -37,7 +37,7 @@ def test_the_case_of_a_fields_name_matters_only_between_two_spellings():
 
 
 @pytest.mark.parametrize("body", [b"{", b'{"Memory":"x"', b'{"x":' + b"[" * 100_000], ids=len)
-def test_broken_and_bottomless_bodies_are_invalid_arguments(body):
+def test_malformed_and_too_deeply_nested_bodies_are_invalid_arguments(body):
     with pytest.raises(InvalidArgument):
         decode(body, CreateRequest)
 
@@ -53,7 +53,7 @@ def test_broken_and_bottomless_bodies_are_invalid_arguments(body):
         ("[]", "array", "", "CreateRequest"),
     ],
 )
-def test_fields_of_a_wrong_type_are_named_as_go_does(body, kind, field, wanted):
+def test_fields_of_a_wrong_type_are_reported_as_in_go(body, kind, field, wanted):
     with pytest.raises(InvalidArgument) as caught:
         decode(body.encode(), CreateRequest)
     place = f"struct field CreateRequest.{field}" if field else "value"
@@ -69,6 +69,6 @@ def test_empty_optional_fields_are_left_out():
     assert text.endswith("\n")
 
 
-def test_what_follows_an_object_is_named_as_docker_names_it():
+def test_trailing_data_is_reported_with_the_docker_message():
     with pytest.raises(InvalidArgument, match=r"^unexpected content after JSON$"):
         decode(b"{} more", dict)

@@ -11,7 +11,7 @@ def test_both_spellings_are_understood():
 
 
 @pytest.mark.parametrize("text", ["", "null", "{}", '{"status":[]}', '{"status":{}}'])
-def test_what_names_no_value_filters_nothing(text):
+def test_a_filter_without_values_filters_nothing(text):
     assert "status" not in parse(text)
 
 
@@ -22,7 +22,7 @@ def test_labels_must_all_match():
     assert not filters.match_labels({"a": "2", "b": ""})
 
 
-def test_labels_that_must_not_be_are_alternatives_only_together():
+def test_negated_labels_exclude_only_if_all_of_them_match():
     filters = parse('{"label!":["a","b=1"]}')
     assert not filters.match_no_labels({"a": "", "b": "1"})
     assert filters.match_no_labels({"a": ""})
@@ -49,7 +49,7 @@ def test_booleans_take_dockers_spellings():
             parse(f'{{"dangling":[{values}]}}').get_boolean("dangling")
 
 
-def test_patterns_are_found_anywhere_and_others_taken_as_they_are():
+def test_regexes_match_anywhere_and_other_values_match_literally():
     filters = parse('{"name":["^ab","x+"],"id":["a("]}')
     assert filters.match_pattern("name", "abc")
     assert filters.match_pattern("name", "0xx")

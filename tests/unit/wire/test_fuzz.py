@@ -66,7 +66,7 @@ def test_filters(text):
     st.lists(st.tuples(st.sampled_from(list(Stream)), st.binary(max_size=50)), max_size=8),
     st.lists(st.integers(1, 30), min_size=1, max_size=8),
 )
-def test_streams_come_apart_however_they_are_cut(frames, cuts):
+def test_streams_are_demultiplexed_from_any_split(frames, cuts):
     data = b"".join(encode_frame(stream, payload) for stream, payload in frames)
     demultiplexer = Demultiplexer()
     decoded = []
@@ -82,7 +82,7 @@ def test_streams_come_apart_however_they_are_cut(frames, cuts):
 
 @FEW
 @given(st.binary(max_size=200))
-def test_noise_in_a_stream_is_refused_in_our_words(data):
+def test_random_bytes_in_a_stream_raise_a_sampan_error(data):
     with suppress(DataLoss):
         list(Demultiplexer().feed(data))
 

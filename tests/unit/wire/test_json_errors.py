@@ -34,7 +34,7 @@ from sampan.wire.json_errors import find_syntax_error
         ("[" * 5000, "exceeded max depth"),
     ],
 )
-def test_faults_are_named(text, words):
+def test_syntax_errors_are_described(text, words):
     assert find_syntax_error(text.encode()) == words
 
 
@@ -47,10 +47,10 @@ VALUES = st.recursive(
 
 @given(VALUES, st.sampled_from([None, 1]))
 @settings(max_examples=60)
-def test_what_is_json_has_none(value, indent):
+def test_valid_json_has_no_syntax_error(value, indent):
     assert find_syntax_error(json.dumps(value, indent=indent).encode()) is None
 
 
-def test_a_long_body_is_not_gone_through_again():
+def test_a_long_body_is_not_rescanned_for_errors():
     assert find_syntax_error(b"[" + b"1," * 20_000) == "unexpected EOF"
     assert find_syntax_error(b"[" + b"1," * 40_000) is None

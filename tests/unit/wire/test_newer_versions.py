@@ -12,7 +12,7 @@ def test_a_container_has_its_addresses_in_its_networks_only():
     assert adapted == {"Id": "a", "Config": {"Cmd": None}, "NetworkSettings": settings}
 
 
-def test_an_image_tells_what_is_set():
+def test_an_image_reports_only_fields_that_are_set():
     config = {"Cmd": ["a"], "Env": None, "Labels": None, "User": "", "Tty": False}
     plain = {"Id": "a", "Parent": "", "Comment": "c", "Container": "", "Config": config}
     adapted = newer_versions.adapt_image(plain, (1, 52))

@@ -16,7 +16,7 @@ from sampan.wire.portspec import BadPort, parse_published
         ("8000-8010:80", [("", "8000-8010", 80, "tcp")]),
     ],
 )
-def test_what_a_text_publishes(spec, expected):
+def test_port_specs_are_parsed(spec, expected):
     ports = parse_published(spec)
     assert [(port.address, port.host, port.target, port.protocol) for port in ports] == expected
 
@@ -34,7 +34,7 @@ def test_what_a_text_publishes(spec, expected):
         ("80/foo", "invalid proto: foo"),
     ],
 )
-def test_dockers_words_for_what_is_wrong(spec, message):
+def test_error_messages_match_docker(spec, message):
     with pytest.raises(BadPort) as caught:
         parse_published(spec)
     assert caught.value.message == message

@@ -56,7 +56,7 @@ def test_running_containers_logs_and_ports_outlive_the_daemon(engine):
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_names_that_were_looked_up_are_answered_while_no_daemon_runs(engine, number):
+def test_cached_dns_names_resolve_while_the_daemon_is_down(engine, number):
     engine.docker("network", "create", network := f"names{number}")
     for name in ("asker", "known", "unasked"):
         engine.start_idle(name, "--network", network)
@@ -77,7 +77,7 @@ def test_names_that_were_looked_up_are_answered_while_no_daemon_runs(engine, num
     assert "Name:" in look_up("unasked")
 
 
-def test_a_killed_monitor_ends_its_container_with_137(engine):
+def test_a_container_exits_with_137_when_its_monitor_is_killed(engine):
     engine.start_idle("cc")
     monitor = find_monitor(engine, "cc")
     command = Path(f"/proc/{monitor}/cmdline").read_text()
@@ -126,7 +126,7 @@ def test_build_for_platforms_killed_midway_leaves_a_whole_image_or_none(engine, 
     assert engine.docker("images", "-aq").stdout == images
 
 
-def test_stop_killed_midway_can_be_asked_for_again(engine):
+def test_stop_killed_midway_can_be_retried(engine):
     for delay_s in (0.02, 0.06, 0.1, 0.3):
         script = "trap 'sleep 0.1; exit 5' TERM; while :; do sleep 0.02; done"
         start_script(engine.docker, "cc", script)

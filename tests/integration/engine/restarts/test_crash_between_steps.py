@@ -72,7 +72,7 @@ def _states(engine):
 
 @pytest.mark.parametrize("options", [(), ("--rm",), ("-d", "--rm")], ids=" ".join)
 @pytest.mark.parametrize("step", STEPS)
-def test_a_run_is_there_whole_or_not_at_all(engine, progress, step, options):
+def test_a_run_takes_effect_completely_or_not_at_all(engine, progress, step, options):
     stays = [] if step == "homes" else ["created"]
     words = ("run", "--name", "cc", *(("-v", "/v") if stays else ()), *options, BUSYBOX, "true")
     with ExitStack() as held:
@@ -93,7 +93,7 @@ def test_a_run_is_there_whole_or_not_at_all(engine, progress, step, options):
     assert engine.sampan("run", "--rm", "--name", "cc", BUSYBOX, "echo", "ok").stdout == "ok\n"
 
 
-def test_a_run_goes_on_when_its_client_knows_of_it(engine):
+def test_a_run_continues_once_its_client_has_seen_it_start(engine):
     words = ("run", "--rm", "--name", "cc", BUSYBOX, "sh", "-c", "echo ready; sleep 100")
     with _killed_under(engine, words, 125) as client:
         assert client.stdout.readline() == "ready\n"
@@ -109,7 +109,7 @@ def test_a_run_goes_on_when_its_client_knows_of_it(engine):
 
 @pytest.mark.parametrize("count", [1, SERVICES // 2])
 @pytest.mark.parametrize("step", STEPS)
-def test_a_project_comes_up_after_all(engine, progress, tmp_path, step, count):
+def test_a_project_comes_up_after_a_crash(engine, progress, tmp_path, step, count):
     compose = write_project(tmp_path, {f"s{number}": SLEEPER for number in range(SERVICES)})
     with _killed_under(engine, (*compose, "up", "-d"), 1):
         wait_until(lambda: getattr(progress, step)() >= count, f"too few {step}")
@@ -143,7 +143,7 @@ def _create_together(engine, configs):
             yield from map(json.loads, iter(answer.readline, b""))
 
 
-def test_one_that_cannot_be_made_fails_alone(engine):
+def test_a_batch_reports_only_the_container_that_cannot_be_created(engine):
     configs = {f"c{number}": {} for number in range(12)}
     configs["c2"] = {"Volumes": {"/etc": {}}, "WorkingDir": "/new"}  # files for each of the two
     configs["c6"] = {"WorkingDir": "/etc/passwd"}  # found out when the first ones run already
@@ -155,7 +155,7 @@ def test_one_that_cannot_be_made_fails_alone(engine):
     check_whole(engine)
 
 
-def test_a_killed_daemon_has_all_that_it_told_of(engine):
+def test_a_killed_daemon_has_persisted_everything_it_reported(engine):
     made = {}
     started = set()
     for report in _create_together(engine, {f"c{number}": {} for number in range(40)}):
@@ -191,7 +191,7 @@ def _has_ports(engine):
     return "elements" in subprocess.run(table, capture_output=True, text=True, check=False).stdout
 
 
-def test_ports_of_a_connection_that_was_cut_are_published_with_the_next(engine, progress):
+def test_ports_of_an_interrupted_network_connect_are_published_by_the_next(engine, progress):
     assert _page(engine, "inside") == ""
     _cut_short(engine, "network connect outside cc", lambda: _has_ports(engine))
     engine.start()
@@ -206,7 +206,7 @@ def _networks(engine):
     return list(engine.inspect("cc")["NetworkSettings"]["Networks"])
 
 
-def test_a_network_is_left_or_not(engine, progress):
+def test_network_disconnect_is_atomic(engine, progress):
     address = _page(engine, "outside")
     unsettled = engine.home / "exec/netns-unsettled"
     _cut_short(engine, "network disconnect outside cc", lambda: any(unsettled.glob("*")))
@@ -230,7 +230,7 @@ def test_a_container_in_no_network_can_join_one_after_a_restart(engine):
     assert read_page(address) == "page\n"
 
 
-def test_networks_know_a_container_by_the_name_that_it_has(engine, progress):
+def test_networks_use_the_current_container_name(engine, progress):
     _page(engine, "outside")
     engine.start_idle("peer", "--network", "outside")
     _restart_at(engine, "rename cc other", lambda: progress.says('"name":"other"'))
@@ -238,7 +238,7 @@ def test_networks_know_a_container_by_the_name_that_it_has(engine, progress):
     assert engine.docker("exec", "peer", "ping", "-c", "1", "cc", check=False).returncode == 1
 
 
-def test_a_container_goes_on_when_its_commit_is_cut(engine, progress):
+def test_a_container_keeps_running_when_its_commit_is_interrupted(engine, progress):
     """At once, not with the next daemon."""
     shared = engine.home / "shared"
     shared.mkdir()
@@ -271,7 +271,7 @@ def _count_files(volumes):
     return count
 
 
-def test_a_removed_volume_never_comes_back_by_half(engine, progress):
+def test_a_removed_volume_never_reappears_partially(engine, progress):
     """Nor does its removal, once it's said to be there."""
     volumes = engine.home / "data/volumes"
 
@@ -293,7 +293,7 @@ def test_a_removed_volume_never_comes_back_by_half(engine, progress):
     assert _count_files(volumes) == 0
 
 
-def test_limits_are_those_that_the_engine_tells(engine, progress):
+def test_applied_limits_match_the_reported_limits(engine, progress):
     engine.start_idle("cc", "--pids-limit", "50", "-m", "64m")
 
     def most_processes():

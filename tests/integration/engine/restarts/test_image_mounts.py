@@ -16,7 +16,7 @@ def given(engine):
     engine.docker("rmi", "-f", "given", check=False)
 
 
-def test_its_files_are_there_and_cannot_be_written(engine):
+def test_image_mount_files_are_visible_and_read_only(engine):
     mount = "type=image,source=given,target=/x"
     assert engine.run_script("cat /x/etc/greeting", "--mount", mount).stdout == "hello\n"
     refused = engine.run_script("echo > /x/etc/greeting", "--mount", mount, check=False)
@@ -33,7 +33,7 @@ def test_its_files_are_there_and_cannot_be_written(engine):
     assert not list((engine.home / "exec" / "images").iterdir())
 
 
-def test_the_image_stays_while_a_container_has_it(engine):
+def test_the_image_is_retained_while_a_container_mounts_it(engine):
     engine.start_idle("cc", "--mount", "type=image,source=given,target=/x")
     (mount,) = engine.inspect("cc")["Mounts"]
     assert itemgetter("Type", "Name", "Destination", "RW")(mount) == ("image", "given", "/x", False)

@@ -17,7 +17,7 @@ def run(engine, name, policy, *flags, script="exec sleep 1000"):
     return name
 
 
-def test_pauses_between_restarts_double(engine):
+def test_the_restart_delay_doubles(engine):
     since = time.time()
     name = run(engine, "failing", "always", script="false")
     engine.wait_for(name, lambda state: state["RestartCount"] >= 5)
@@ -31,7 +31,7 @@ def test_pauses_between_restarts_double(engine):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_running_containers_just_go_on_over_a_daemon_restart(engine, number):
+def test_containers_keep_running_across_a_daemon_restart(engine, number):
     names = [run(engine, f"on-{policy}", policy) for policy in ("no", "always", "unless-stopped")]
     before = {name: engine.read_state(name)["Pid"] for name in names}
     engine.restart(number)
@@ -58,7 +58,7 @@ def cut_power(engine, containers):
                 os.kill(victim, signal.SIGKILL)
 
 
-def test_policies_bring_containers_back_after_the_machine_went_down(engine):
+def test_policies_restart_containers_after_a_host_reboot(engine):
     names = [run(engine, f"up-{policy}", policy) for policy in ("no", "always", "unless-stopped")]
     begun = {name: engine.read_state(name) for name in names}
     cut_power(engine, begun.values())

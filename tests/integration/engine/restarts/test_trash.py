@@ -24,7 +24,7 @@ def make_volume(engine, name, size_bytes=0):
     return data
 
 
-def test_a_volume_comes_back_identical(engine):
+def test_a_volume_is_restored_unchanged(engine):
     engine.docker("volume", "create", "--label", "a=b", "data")
     data = engine.home / "data/volumes/data/_data"
     fill_tree(data)
@@ -37,7 +37,7 @@ def test_a_volume_comes_back_identical(engine):
     assert "nothing to undo" in engine.sampan("undo", check=False).stderr
 
 
-def test_a_container_comes_back_after_a_restart_with_layer_log_and_volume(engine):
+def test_a_container_is_restored_after_a_restart_with_layer_log_and_volume(engine):
     script = "echo ran; echo x >> /layer; echo y >> /v/file; cat /layer /v/file"
     engine.docker("run", "--name", "web", "-v", "/v", BUSYBOX, "sh", "-c", script)
     before = engine.docker("inspect", "web").stdout
@@ -51,7 +51,7 @@ def test_a_container_comes_back_after_a_restart_with_layer_log_and_volume(engine
     assert engine.docker("start", "-a", "web").stdout.split() == ["ran", "x", "x", "y", "y"]
 
 
-def test_undo_brings_back_a_whole_project_and_nothing_older(engine, tmp_path):
+def test_undo_restores_a_whole_project_and_nothing_older(engine, tmp_path):
     service = SLEEPER | {"volumes": ["db:/db"]}
     # an automatic subnet could go to another test's engine while the network is in the trash
     networks = {"default": {"ipam": {"config": [{"subnet": "10.221.0.0/24"}]}}}
@@ -70,7 +70,7 @@ def test_undo_brings_back_a_whole_project_and_nothing_older(engine, tmp_path):
     engine.docker("exec", "p-a-1", "sh", "-c", "ls /db/rows /layer && ping -c1 b")
 
 
-def test_a_name_that_was_taken_again_needs_a_new_one(engine):
+def test_restoring_needs_a_new_name_if_the_old_name_was_reused(engine):
     make_volume(engine, "other")
     make_volume(engine, "data", 3)
     engine.docker("volume", "rm", "other", "data")
@@ -83,7 +83,7 @@ def test_a_name_that_was_taken_again_needs_a_new_one(engine):
     assert (data.parents[1] / "old/_data/content").read_text() == "xxx"
 
 
-def test_undo_after_a_new_up_brings_the_old_data_back_and_keeps_the_new(engine, tmp_path):
+def test_undo_after_a_new_up_restores_the_old_data_and_keeps_the_new(engine, tmp_path):
     service = SLEEPER | {"volumes": ["db:/db", "/anonymous"], "stop_grace_period": "0s"}
     compose = write_project(tmp_path, {"a": service}, volumes={"db": {}})
     make_volume(engine, "older")
@@ -108,7 +108,7 @@ def test_undo_after_a_new_up_brings_the_old_data_back_and_keeps_the_new(engine, 
     assert engine.sampan("undo").stdout == "Restored volume older\n"
 
 
-def test_replace_moves_any_namesake_aside_and_tells_of_a_failed_start(engine, tmp_path):
+def test_replace_moves_same_named_objects_aside_and_reports_a_failed_start(engine, tmp_path):
     for size_bytes in (1, 2, 3):
         make_volume(engine, "data", size_bytes)
         engine.docker("volume", "rm", "data")
@@ -136,12 +136,12 @@ def test_emptying_leaves_no_secret_in_the_database(engine):
     assert (engine.home / "data/sampan.db-wal").stat().st_blocks * 512 >= 4 * MIB  # its reserve
 
 
-def test_run_rm_ends_after_its_anonymous_volume(engine):
+def test_run_rm_returns_after_its_anonymous_volume_is_removed(engine):
     engine.run_script("cd /v; seq 3000 | xargs touch", "-v", "/v")
     assert not list(engine.home.glob("data/volumes/*/_data"))
 
 
-def test_prunes_spare_the_needs_of_a_job(engine):
+def test_prune_skips_resources_that_a_job_needs(engine):
     engine.docker("volume", "create", "archive")
     engine.docker("network", "create", "side")
     flags = ["--schedule=@yearly", "--network=side", "-varchive:/archive"]
@@ -194,7 +194,7 @@ def test_the_trash_keeps_ages_and_order_when_the_clock_is_wrong():
         assert remove("f") == ["f"]
 
 
-def test_a_container_brings_its_network_and_volume_along(engine):
+def test_a_container_is_restored_with_its_network_and_volume(engine):
     engine.docker("network", "create", "net")
     engine.docker("create", "--name", "web", "--network", "net", "-v", "data:/d", BUSYBOX, "true")
     subnet = ("network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "net")
@@ -208,7 +208,7 @@ def test_a_container_brings_its_network_and_volume_along(engine):
     engine.docker("start", "-a", "web2")
 
 
-def test_passing_things_and_refused_removals_leave_no_entry(engine):
+def test_ephemeral_objects_and_refused_removals_leave_no_entry(engine):
     engine.docker("run", "--rm", "-v", "/v", BUSYBOX, "true")
     engine.docker("network", "create", "net")
     options = ("-d", "--network", "net", "-v", "/v", BUSYBOX, "sleep", "600")
@@ -220,7 +220,7 @@ def test_passing_things_and_refused_removals_leave_no_entry(engine):
     assert list_trash(engine) == []
 
 
-def test_a_pruned_image_comes_back_and_rmi_deletes_it_with_its_containers(engine):
+def test_a_pruned_image_is_restored_and_rmi_deletes_it_with_its_containers(engine):
     before = engine.docker("inspect", BUSYBOX).stdout
     engine.docker("create", "--name", "web", BUSYBOX, "true")
     assert f"untagged: {BUSYBOX}" in engine.docker("system", "prune", "-af").stdout
@@ -256,7 +256,7 @@ def test_a_dry_run_lists_what_the_prune_then_removes(engine):
     engine.sampan("trash", "restore", "web")  # with busybox
 
 
-def test_the_trash_keeps_its_size_and_gives_way_on_a_full_disk():
+def test_the_trash_respects_its_size_limit_and_frees_space_on_a_full_disk():
     with engine_on_small_disk("--trash", "max=3m", size_mib=300) as engine:
         for name, size_mib in (("huge", 20), ("first", 2), ("second", 2)):
             make_volume(engine, name, size_mib * MIB)
@@ -269,7 +269,7 @@ def test_the_trash_keeps_its_size_and_gives_way_on_a_full_disk():
         assert list_trash(engine) == ["volume second"]
 
 
-def test_the_trash_gives_way_to_the_engine_after_one_large_allocation():
+def test_the_trash_frees_space_for_the_engine_after_one_large_allocation():
     with engine_on_small_disk(size_mib=200_000) as engine:  # so the disk is seldom looked at
         root = engine.home / "data"
         make_volume(engine, "db", MIB)

@@ -26,7 +26,7 @@ def refuse_copy(engine, *words):
     return refuse(engine.sampan, "volume", *words)
 
 
-def test_a_rollback_takes_the_last_snapshot_and_can_be_taken_back(engine, data):
+def test_a_rollback_uses_the_last_snapshot_and_can_be_undone(engine, data):
     assert "has no snapshot" in refuse_copy(engine, "rollback", "data")
     engine.sampan("volume", "snapshot", "data", "zero")
     (data / "one").touch()
@@ -109,7 +109,7 @@ def list_folders(engine):
     return names
 
 
-def test_a_creation_cut_short_leaves_no_volume(engine):
+def test_an_interrupted_creation_leaves_no_volume(engine):
     engine.docker("volume", "create", "mine")
     users = engine.docker("volume", "create").stdout.strip()
     files = layer_tar({f"full/{number}": b"" for number in range(6000)})  # time to be killed in
@@ -121,7 +121,7 @@ def test_a_creation_cut_short_leaves_no_volume(engine):
     assert list_folders(engine) == {"mine", users}
 
 
-def test_what_rm_leaves_to_the_user_stays(engine):
+def test_anonymous_volumes_that_rm_does_not_remove_are_retained(engine):
     volumes = {}
     for name in ("kept", "gone", "living", "shared"):
         before = list_folders(engine)

@@ -48,7 +48,7 @@ async def test_the_mesh_answers_on_every_host(swarm, backends):
         idle.connect("127.0.0.1", 8080)
 
 
-async def test_a_host_that_falls_silent_is_avoided_until_it_answers(swarm, backends, monkeypatch):
+async def test_an_unresponsive_host_is_avoided_until_it_responds(swarm, backends, monkeypatch):
     """Nobody tells the others: they find out by themselves."""
     monkeypatch.setattr(probes, "PROBE_INTERVAL_S", 0.03)
     idle = swarm.hosts[2]
@@ -78,14 +78,14 @@ async def test_a_host_that_falls_silent_is_avoided_until_it_answers(swarm, backe
         watching.cancel()
 
 
-async def test_udp_clients_of_a_backend_that_goes_get_another(swarm, backends):
+async def test_udp_clients_of_a_removed_backend_move_to_another(swarm, backends):
     flow = UdpFlow(swarm.hosts[2], backends, "127.0.0.1", 5353)
     (other,) = set(BACKENDS) - {flow.ask(), flow.ask()}
     await change_ports(swarm, backends=(other,))
     assert flow.ask() == other
 
 
-async def test_a_port_in_use_is_told_and_had_once_it_is_free(swarm):
+async def test_a_port_in_use_is_reported_and_bound_once_it_is_free(swarm):
     idle = swarm.hosts[2]
     swarm.mesh = (MeshPort("tcp", 8080, 80, ()), MeshPort("tcp", 8081, 80, ()))
     with idle.listen(8080):
@@ -108,7 +108,9 @@ async def test_a_restart_of_the_daemon_interrupts_nothing(swarm, backends):
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-async def test_clients_by_ipv6_are_carried_and_programs_told_who_asks(swarm, backends, version):
+async def test_ipv6_clients_are_proxied_and_backends_get_the_client_address(
+    swarm, backends, version
+):
     idle = swarm.hosts[2]
     swarm.mesh = swarm.mesh[:1]
     await change_ports(swarm, backends=(NEAR,), proxy_protocol=version)

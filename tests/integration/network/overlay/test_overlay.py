@@ -49,7 +49,7 @@ async def test_an_address_that_has_moved_is_reached_without_its_announcement(swa
     assert web.reaches(await far.run("front", ipv4=SHELL)) == WEB
 
 
-async def test_the_virtual_address_takes_turns_and_scaling_moves_only_new_connections(swarm, front):
+async def test_the_vip_balances_round_robin_and_scaling_moves_only_new_connections(swarm, front):
     *backends, shell = front
     for client in (shell, backends[1]):  # a backend may ask its own service, and get itself
         assert list_answers(4, client, backends) in IN_TURNS
@@ -64,7 +64,7 @@ async def test_the_virtual_address_takes_turns_and_scaling_moves_only_new_connec
         shell.connect(VIP)
 
 
-async def test_names(swarm, front):
+async def test_dns_names_resolve(swarm, front):
     _, far, shell = front
     assert await far.resolve("WWW") == {VIP}
     assert await shell.resolve("web") == await shell.resolve("web.front") == {VIP}
@@ -118,7 +118,7 @@ async def test_only_peers_are_reached_and_a_removed_one_no_longer(swarm, front):
     fresh.connect(FAR)
 
 
-async def test_sandboxes_have_a_way_out_and_host_ports(swarm, front):
+async def test_sandboxes_have_egress_and_host_ports(swarm, front):
     (near, _, other) = swarm.hosts
     shell = front[2]
     outlets = await near.service.get("docker_gwbridge")
@@ -145,7 +145,7 @@ async def test_a_partition_heals_with_one_resync(swarm, front):
         assert list_answers(4, client, backends) in IN_TURNS
 
 
-async def test_networks_go_with_their_last_user(swarm, front):
+async def test_networks_are_removed_with_their_last_user(swarm, front):
     near = swarm.hosts[0]
     (web, _, shell) = front
     await swarm.apply(near)
@@ -157,7 +157,7 @@ async def test_networks_go_with_their_last_user(swarm, front):
         await near.service.get("front")
 
 
-async def test_encrypted_networks_are_encrypted_or_none(swarm):
+async def test_encrypted_networks_never_fall_back_to_plaintext(swarm):
     """`scripts/stock-debian` runs it on a kernel that has WireGuard."""
     near, far, _ = swarm.hosts
     keys = {host.vtep: await host.service.ensure_encryption_key() for host in swarm.hosts}
@@ -188,7 +188,7 @@ async def test_encrypted_networks_are_encrypted_or_none(swarm):
     assert ports & {4789, 4790} == {4790}
 
 
-async def test_what_others_took_from_the_tunnel_is_put_back(swarm, front):
+async def test_externally_removed_tunnel_configuration_is_restored(swarm, front):
     near = swarm.hosts[0]
     (_, far, shell) = front
     index = near.find_link("ox1001").index
@@ -224,11 +224,11 @@ class SwarmAttacher:
         await self.swarm.tell(replace(state, peers=(*state.peers, peer), tasks=tasks))
         return OverlayAddress(state.id, peer.address)
 
-    def left(self, container_id):
+    def notify_left(self, container_id):
         self.gone.append(container_id)
 
 
-async def test_a_plain_container_gets_its_place_from_the_swarm(swarm, front):
+async def test_a_standalone_container_gets_its_attachment_from_the_swarm(swarm, front):
     idle = swarm.hosts[2]
     (_, far, shell) = front
     idle.service.attacher = attacher = SwarmAttacher(swarm, idle)

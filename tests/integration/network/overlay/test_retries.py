@@ -35,7 +35,7 @@ async def test_a_change_of_rules_that_a_container_has_flushed(swarm, front, near
     assert list_answers(2, shell, front[:2]) == [FAR, FAR]
 
 
-async def test_the_mesh_around_a_silent_node(swarm, near, monkeypatch):
+async def test_rerouting_the_mesh_around_an_unresponsive_node(swarm, near, monkeypatch):
     await swarm.tell(swarm.front, swarm.ingress)
     tries = []
     apply = Mesh.apply

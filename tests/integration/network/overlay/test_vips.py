@@ -51,7 +51,7 @@ def listed():
     return sorted(rules, key=str)
 
 
-def test_connections_take_turns(reached):
+def test_connections_are_balanced_round_robin(reached):
     commit(make_full_table(VNI, [WEB, OverlayService("idle", (), "10.0.1.9")], start=1))
     assert [reached("10.0.1.2") for _ in range(3)] == ["10.0.1.4", "10.0.1.3", "10.0.1.4"]
     with pytest.raises(ConnectionRefusedError):
@@ -62,7 +62,7 @@ def test_connections_take_turns(reached):
     assert reached("10.0.1.2") == "10.0.1.2"
 
 
-def test_ipv6_addresses_take_turns_beside_ipv4(host, reached):
+def test_ipv6_is_balanced_round_robin_alongside_ipv4(host, reached):
     six = OverlayService("web", (), "10.0.1.2", ("10.0.1.3",), "fd00::2", ("fd00::3", "fd00::4"))
     idle = OverlayService("idle", (), "10.0.1.9", (), "fd00::9")
     host.add_addresses("lo", "fd00::1/64", "fd00::3/64", "fd00::4/64")
@@ -80,7 +80,7 @@ def test_ipv6_addresses_take_turns_beside_ipv4(host, reached):
 
 @pytest.mark.parametrize("new", [[], [WEB], [LONE], [NONE], [ROUND_ROBIN]])
 @pytest.mark.parametrize("old", [[], [WEB], [LONE], [NONE], [ROUND_ROBIN]])
-def test_a_change_leads_to_the_same_table_and_costs_what_has_changed(sandbox, old, new):
+def test_an_incremental_update_gives_the_same_table_and_writes_only_changes(sandbox, old, new):
     commit(make_full_table(VNI, [*OTHERS, *old]))
     change = make_changes(VNI, [*OTHERS, *old], [*new, *OTHERS])
     assert len(change) == len(make_changes(VNI, old, new))
@@ -109,7 +109,7 @@ def test_a_container_has_tables_that_the_library_cant_read(sandbox, reached):
     addresses.close()
 
 
-def test_what_couldnt_be_written_is_written_the_next_time(sandbox, reached, monkeypatch):
+def test_a_failed_write_is_retried_with_the_next_update(sandbox, reached, monkeypatch):
     def refuse(changes, channel):
         raise NetlinkError(12, "no memory")
 
@@ -125,7 +125,9 @@ def test_what_couldnt_be_written_is_written_the_next_time(sandbox, reached, monk
     addresses.close()
 
 
-def test_many_sandboxes_have_a_rest_in_which_backends_come_but_dont_go(tmp_path, monkeypatch):
+def test_with_many_sandboxes_a_cooldown_defers_backend_additions_but_not_removals(
+    tmp_path, monkeypatch
+):
     """Not the kernel's part: what is written, and when."""
     written = []
     monkeypatch.setattr(

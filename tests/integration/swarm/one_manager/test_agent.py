@@ -65,7 +65,7 @@ def test_secrets_configs_and_templates(swarm, service):
     assert "is in use by the following service: app" in refused.stderr
 
 
-def test_a_running_container_gets_a_new_secret_whole(swarm, service):
+def test_a_running_container_gets_a_new_secret_atomically(swarm, service):
     manager, worker, _ = swarm.nodes
     manager.sampan("secret", "create", "key", "-", stdin="a" * 200_000)
     read = "tr -s ab < /run/secrets/key | tr -d '\\n'"
@@ -90,7 +90,7 @@ def test_an_image_that_only_the_manager_has_runs_on_a_worker(swarm, service):
     assert "built-here" in worker.docker("images").stdout
 
 
-def test_failures_are_told_in_docker_s_words(swarm, service):
+def test_failures_use_docker_error_messages(swarm, service):
     sick = ("--health-cmd", "false", "--health-interval", "200ms", "--health-retries", "2")
     no_source = 'invalid mount config for type "bind": bind source path does not exist: /none'
     cases = {
@@ -111,7 +111,7 @@ def test_failures_are_told_in_docker_s_words(swarm, service):
         assert error in said
 
 
-def test_a_task_runs_for_others_once_it_is_healthy(swarm, service):
+def test_a_task_is_reported_as_running_once_it_is_healthy(swarm, service):
     check = ("--health-cmd", "test -e /ok", "--health-interval", "200ms", "--health-retries", "999")
     service("slow", *check, ON_MANAGER, *SLEEP, running=0)
     until(lambda: swarm.containers(swarm.nodes[0]))
@@ -121,7 +121,7 @@ def test_a_task_runs_for_others_once_it_is_healthy(swarm, service):
     swarm.until_running(swarm.nodes[0], "slow")
 
 
-def test_everything_a_service_can_ask_of_its_containers(swarm, service):
+def test_all_container_options_of_a_service_are_applied(swarm, service):
     service(
         "full",
         *("--init", "--user", "5:6", "--group", "7", "--workdir", "/tmp", "--read-only", "--tty"),
@@ -162,7 +162,7 @@ def set_default_log_driver(manager, driver):
     assert status == 200, answer
 
 
-def test_the_swarm_s_log_driver_is_for_tasks_that_name_none(swarm, service):
+def test_the_swarm_log_driver_is_the_default_for_tasks(swarm, service):
     manager = swarm.nodes[0]
     set_default_log_driver(manager, {"Name": "local", "Options": {"max-size": "3m"}})
     service("plain", ON_MANAGER, *SLEEP)
@@ -172,7 +172,7 @@ def test_the_swarm_s_log_driver_is_for_tasks_that_name_none(swarm, service):
     set_default_log_driver(manager, {"Name": "json-file"})
 
 
-def test_a_node_s_own_networks(swarm, service):
+def test_node_local_networks(swarm, service):
     manager = swarm.nodes[0]
     service("bare", "--network", "host", ON_MANAGER, *SLEEP)
     assert (
@@ -196,7 +196,7 @@ def test_containers_survive_the_restart_of_their_node_s_daemon(swarm, service):
     swarm.set_heartbeat("1s")
 
 
-def test_a_node_without_a_manager_goes_on_and_tells_later(swarm, service):
+def test_a_node_without_a_manager_keeps_running_and_reports_later(swarm, service):
     manager, worker, _ = swarm.nodes
     service("alone", "--replicas", "2", "--restart-condition", "none", ON_WORKER, *SLEEP, running=2)
     manager.kill()

@@ -29,7 +29,7 @@ def drained(journal, node):
         journal.at.docker("node", "update", "--availability", "active", node.name)
 
 
-def test_the_data_goes_along_and_leaves_the_old_node(journal):
+def test_the_data_moves_with_the_task_and_is_removed_from_the_old_node(journal):
     first = journal.home()
     with drained(journal, first):
         second = journal.until_away_from(first)
@@ -39,7 +39,7 @@ def test_the_data_goes_along_and_leaves_the_old_node(journal):
 
 
 @pytest.mark.parametrize("whose", ["source", "target"])
-def test_a_daemon_killed_on_the_way_costs_nothing(journal, swarm, whose):
+def test_a_daemon_killed_during_the_transfer_loses_nothing(journal, swarm, whose):
     journal.weigh(100)
     first = journal.home()
     others = [node for node in swarm.nodes if node is not first]
@@ -54,7 +54,7 @@ def is_receiving(node):
     return any((node.data_root / "volumes/.moving/journal-data").glob("*/"))
 
 
-def test_a_volume_that_was_there_goes_along_and_strangers_stay(journal, swarm):
+def test_an_existing_volume_moves_and_unrelated_same_named_volumes_are_retained(journal, swarm):
     """Also if the service only begins to ask for it."""
     manager, first, second = swarm.nodes
     for node, content in ((first, "old"), (manager, "stranger")):
@@ -76,7 +76,7 @@ def test_a_volume_that_was_there_goes_along_and_strangers_stay(journal, swarm):
     manager.docker("service", "rm", "kept")
 
 
-def test_a_copy_is_sent_by_hand(journal, swarm):
+def test_a_copy_can_be_sent_manually(journal, swarm):
     home = journal.home()
     other = next(node for node in swarm.nodes if node is not home)
     sent = f"/volumes/journal-data/send?node={other.name}"

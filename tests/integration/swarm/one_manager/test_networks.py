@@ -42,7 +42,7 @@ def lines(output):
     return {line.split()[-1] for line in output.splitlines() if line.startswith("Address: ")}
 
 
-def test_every_node_answers_in_exact_turns(swarm, web):
+def test_every_node_balances_in_strict_round_robin(swarm, web):
     for node in swarm.nodes:
         assert sorted(answers(node, 6).values()) == [3, 3]
         assert b" 200 " in swarm.nodes[2].fetch(8080, host=node.address)
@@ -61,7 +61,7 @@ def test_inspect_shows_nodes_and_services_of_a_network(swarm, web):
     assert {peer["IP"] for peer in mesh["Peers"]} == {node.address for node in swarm.nodes}
 
 
-def test_a_plain_container_finds_the_service_and_is_found(swarm, web):
+def test_a_standalone_container_and_a_service_resolve_each_other(swarm, web):
     other = swarm.nodes[2]
     other.docker("run", "-d", "--init", "--name", "shell", "--network", "app", *SLEEP)
     try:
@@ -93,7 +93,7 @@ def test_a_network_that_is_not_attachable_refuses_containers(swarm):
     swarm.nodes[0].docker("network", "rm", "closed")
 
 
-def test_after_a_partition_heals_every_node_is_right(swarm, web):
+def test_every_node_converges_after_a_partition_heals(swarm, web):
     cut = swarm.nodes[2]
     before = backends(swarm.nodes[0])
     cut.cut()
@@ -114,7 +114,7 @@ def test_a_daemon_that_restarts_interrupts_nothing(swarm, web):
     assert sorted(answers(idle, 4).values()) == [2, 2]
 
 
-def test_a_daemon_that_ends_without_containers_takes_its_part_of_the_mesh_along(swarm, web):
+def test_a_daemon_that_stops_without_containers_removes_its_routing_mesh(swarm, web):
     idle = swarm.nodes[2]
     idle.stop()
     assert list((idle.home / "exec" / "netns").iterdir()) == []
@@ -124,7 +124,7 @@ def test_a_daemon_that_ends_without_containers_takes_its_part_of_the_mesh_along(
     assert sorted(answers(idle, 4).values()) == [2, 2]
 
 
-def test_a_port_shows_its_clients_addresses_whichever_node_they_ask(swarm, web):
+def test_a_port_preserves_client_addresses_on_every_node(swarm, web):
     web.docker("service", "update", "-d", "--label-add", "org.sampan.keep-source=80", "web")
     client = swarm.nodes[2]
 
@@ -137,7 +137,7 @@ def test_a_port_shows_its_clients_addresses_whichever_node_they_ask(swarm, web):
     until(lambda: seen() >= 6)
 
 
-def test_what_nobody_uses_is_taken_away(swarm, web):
+def test_unused_network_resources_are_removed(swarm, web):
     web.docker("service", "rm", "web")
 
     def count_tunnels():
@@ -150,7 +150,7 @@ def test_what_nobody_uses_is_taken_away(swarm, web):
             node.fetch(8080)
 
 
-def test_a_plain_container_that_starts_before_its_manager_gets_an_address_of_its_own(swarm):
+def test_a_standalone_container_started_before_its_manager_gets_a_unique_address(swarm):
     node = swarm.nodes[0]
     node.docker("service", "create", "-d", "--name", "other", "--network", "app", BUSYBOX, "true")
     until(lambda: swarm.virtual(node, "other"))

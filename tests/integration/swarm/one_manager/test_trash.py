@@ -16,7 +16,7 @@ def test_undo_restores_no_network_whose_name_an_overlay_has_taken(swarm):
     manager.docker("network", "rm", "contested")
 
 
-def test_prunes_spare_the_image_of_a_scheduled_service(swarm):
+def test_prune_skips_the_image_of_a_scheduled_service(swarm):
     manager = swarm.nodes[0]
     manager.docker("create", "--name", "origin", BUSYBOX, "true")
     manager.docker("commit", "-c", "LABEL for=schedule", "origin", "nightly")

@@ -33,7 +33,7 @@ def role(swarm, node):
     return row["Spec"]["Role"], row.get("ManagerStatus", {}).get("Reachability")
 
 
-def test_from_one_task_to_many_and_back(swarm):
+def test_scaling_from_one_task_to_many_and_back(swarm):
     swarm.set_heartbeat("5s")  # so many starts keep a busy node from answering each second
     swarm.wait_for_heartbeats()
     scale(swarm, MANY)
@@ -85,7 +85,7 @@ def test_a_worker_becomes_a_manager_and_a_worker_again(swarm):
     scale(swarm, 6)
 
 
-def test_a_worker_that_leaves_takes_no_task_along(swarm):
+def test_no_task_is_lost_when_a_worker_leaves(swarm):
     """The last: the node is gone afterwards."""
     manager, _, worker = swarm.nodes
     scale(swarm, 6)

@@ -81,7 +81,7 @@ def test_min_has_the_steps_of_the_results_and_of_no_other_stage(world):
     assert choose(world.one, world.three) == [world.one, world.three]
 
 
-def test_inline_cache_is_found_in_the_config_with_the_layers_of_then(world):
+def test_inline_cache_is_read_from_the_config_with_its_original_layers(world):
     assert extract_inline_cache(world.read(world.two.id), world.two.layers) is None
     config = embed_steps(world.two, world.steps[:2], world.read)
     assert image_config.decode(config) == world.two.spec
@@ -113,7 +113,7 @@ def test_documents_of_other_kinds_are_refused():
             cache_document.decode(wrong)
 
 
-def test_step_must_continue_what_is_below_it(world):
+def test_a_step_must_extend_its_parent(world):
     layers = [layer("base"), layer("one")]
     check_extends_base(world.one.spec, layers, world.base)
     with pytest.raises(BadCacheDocument, match="don't match"):

@@ -34,7 +34,7 @@ def record(text):
 
 
 @pytest.mark.parametrize("count", range(len(BUILDKIT)))
-def test_buildkits_words_mean_the_same(count):
+def test_buildkit_history_entries_are_equivalent(count):
     image = spec([said for said, _ in BUILDKIT], "buildkit.dockerfile.v0")
     below = spec([classic for _, classic in BUILDKIT[:count]])
     assert find_next_entry(image, below, record(BUILDKIT[count][1])) == image.history[count]
@@ -49,12 +49,12 @@ def test_buildkits_words_mean_the_same(count):
         (f"RUN {SHELL} make # buildkit", f"{SHELL} make all"),
     ],
 )
-def test_other_steps_are_no_hit(said, step):
+def test_different_steps_are_a_cache_miss(said, step):
     image = spec([said], "buildkit.dockerfile.v0")
     assert find_next_entry(image, ImageSpec(), record(step)) is None
 
 
-def test_a_copy_counts_by_its_files_and_destination_and_not_by_the_names_of_its_sources():
+def test_a_copy_matches_by_files_and_destination_and_not_by_source_names():
     hashed = f"dir:{'a' * 64}"
     copy = f"{SHELL} #(nop) COPY --chown=1"
     for said in (f"{copy} {hashed} in /x/ ", f"{copy} other /x/ # {hashed}"):
@@ -64,7 +64,7 @@ def test_a_copy_counts_by_its_files_and_destination_and_not_by_the_names_of_its_
         assert not find_next_entry(image, ImageSpec(), record(f"{copy} b /x/ # dir:{'b' * 64}"))
 
 
-async def test_an_image_that_is_removed_during_a_build_is_no_hit(store, images, cache):
+async def test_an_image_removed_during_a_build_is_a_cache_miss(store, images, cache):
     history = ImageHistory(ImageSpec(), (), images.get, None)
     imports = CacheWithImports(**store.stores, cache=cache, imports=[history])
     key = replace(make_cache_key("exec", sha256_of(b"gone"), argv=["x"]), record=record("x"))

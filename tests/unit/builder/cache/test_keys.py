@@ -25,19 +25,19 @@ GIVEN = {
         {"new": 1},
     ],
 )
-def test_any_input_makes_another_key(change):
+def test_every_input_changes_the_key(change):
     first, other = (make_cache_key("run", "b", **given) for given in (GIVEN, GIVEN | change))
     assert first.digest != other.digest
 
 
-def test_kind_and_base_count_and_order_of_names_does_not():
+def test_kind_and_base_affect_the_key_but_name_order_does_not():
     key = make_cache_key("run", "b", x=1, y=2)
     assert key.digest == make_cache_key("run", "b", y=2, x=1).digest
     assert key.digest != make_cache_key("copy", "b", x=1, y=2).digest
     assert key.digest != make_cache_key("run", "c", x=1, y=2).digest
 
 
-def test_argument_is_no_environment_variable():
+def test_a_build_arg_is_distinct_from_an_environment_variable():
     first = make_cache_key("run", "", arguments={"A": "1"})
     assert first.digest != make_cache_key("run", "", environment={"A": "1"}).digest
 
@@ -48,7 +48,7 @@ def test_long_values_are_kept_as_hashes():
     assert len(parts.arguments["long"]) < 30
 
 
-def test_of_very_many_files_only_folders_are_kept():
+def test_of_very_many_files_only_directories_are_kept():
     files = {f"src/{number % 7}/{number}": f"{number:064}" for number in range(MAX_FILE_HASHES + 1)}
     before = make_cache_key("file", "", files=files).parts.files
     after = make_cache_key("file", "", files=files | {"src/3/3": "f" * 64}).parts.files

@@ -22,7 +22,7 @@ def test_nothing_changed_but_the_result_is_gone():
     assert list_reasons(of(), of()) == (Reason(Changed.RESULT_GONE),)
 
 
-def test_files_are_named():
+def test_changed_files_are_listed():
     reasons = list_reasons(
         of(files={"a": "1", "b": "1", "c": "1"}, content="x"),
         of(files={"b": "2", "c": "1", "d": "1"}, content="y"),
@@ -34,14 +34,14 @@ def test_files_are_named():
     )
 
 
-def test_instruction_comes_alone():
+def test_a_changed_instruction_is_the_only_reason():
     now = of(StepLocation(text="RUN make all", index=1), argv=["make all"])
     reasons = list_reasons(of(argv=["make"]), now)
     assert reasons == (Reason(Changed.INSTRUCTION, "", "RUN make", "RUN make all"),)
 
 
 @pytest.mark.parametrize("text", ["ENV A=$V", "ENV A=${V}", "ENV A=${V:-1}"])
-def test_argument_that_a_word_names(text):
+def test_only_a_referenced_build_arg_is_a_reason(text):
     before = of(StepLocation(text=text, index=1, arguments={"V": "1", "W": "1"}))
     now = of(StepLocation(text=text, index=1, arguments={"V": "2", "W": "2"}), command="A=2")
     assert list_reasons(before, now) == (Reason(Changed.ARGUMENT, "V", "1", "2"),)
@@ -75,7 +75,7 @@ def test_source_of_files():
     assert reasons == (Reason(Changed.SOURCE, "", "x", "y"),)
 
 
-def test_environment_and_settings_when_nothing_else_is():
+def test_environment_and_settings_are_reported_only_without_another_reason():
     reasons = list_reasons(
         of(environment={"A": "1"}, cwd="/"), of(environment={"A": "2"}, cwd="/x")
     )

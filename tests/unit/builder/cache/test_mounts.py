@@ -26,7 +26,7 @@ def wish(name="x", sharing=SHARED, **more):
 
 
 @pytest.mark.parametrize("name", ["../../x", "/etc", "", ".", "a/b", "x\0y", "record.json"])
-async def test_no_id_is_a_path(caches, tmp_path, name):
+async def test_an_id_is_never_used_as_a_path(caches, tmp_path, name):
     async with caches.acquire(wish(name)) as path:
         (path / "f").write_text("x")
     [info] = await caches.list()
@@ -90,7 +90,7 @@ async def test_initial_content_owner_and_mode(caches):
     assert (file_stat.st_uid, file_stat.st_gid, file_stat.st_mode & 0o7777) == (7, 8, 0o751)
 
 
-async def test_a_failed_filling_leaves_nothing(caches):
+async def test_a_failed_initialization_leaves_nothing(caches):
     def fill(path):
         (path / "f").write_text("half")
         raise OSError
@@ -102,7 +102,7 @@ async def test_a_failed_filling_leaves_nothing(caches):
         assert list(path.iterdir()) == []
 
 
-async def test_what_is_held_is_not_removed(caches):
+async def test_a_cache_in_use_is_not_removed(caches):
     async with caches.acquire(wish("held")) as held:
         async with caches.acquire(wish("free")) as free:
             (free / "f").write_bytes(b"x" * 10000)
@@ -113,7 +113,7 @@ async def test_what_is_held_is_not_removed(caches):
         assert freed >= 10000 > (await caches.list())[0].size_bytes
 
 
-def test_a_start_forgets_what_was_half_done(caches, tmp_path):
+def test_startup_discards_incomplete_caches(caches, tmp_path):
     for name in (".new-abc", ".old-abc", "no-record"):
         (tmp_path / "caches" / name).mkdir()
     caches.remove_leftovers()
@@ -121,7 +121,7 @@ def test_a_start_forgets_what_was_half_done(caches, tmp_path):
 
 
 @pytest.mark.parametrize("key", ["..", ".", "", "a/b", "nosuch", "../x"])
-async def test_removing_what_is_no_cache(caches, tmp_path, key):
+async def test_removing_an_unknown_cache(caches, tmp_path, key):
     (tmp_path / "x").mkdir()
     assert await caches.remove([key]) == 0
     assert (tmp_path / "x").exists()

@@ -40,7 +40,7 @@ class Remembering:
         return nullcontext()
 
 
-async def test_a_space_finds_its_own_steps_only():
+async def test_a_cache_namespace_finds_only_its_own_steps():
     shared = Remembering()
     alice, again, bob = (NamespacedCache(shared, name) for name in ("alice", "alice", "bob"))
     await alice.record([SolvedStep(KEY, STEP, "hers")])
@@ -56,6 +56,6 @@ async def test_a_space_finds_its_own_steps_only():
     assert await bob.find(KEY, STEP) is None
 
 
-def test_the_space_is_the_one_that_parts_cache_mounts():
+def test_the_cache_namespace_also_separates_cache_mounts():
     assert get_cache_namespace({"BUILDKIT_CACHE_MOUNT_NS": "x"}) == "x"
     assert get_cache_namespace({"BUILDKIT_CACHE_MOUNT_NS": None}) == get_cache_namespace({}) == ""

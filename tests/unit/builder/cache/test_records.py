@@ -41,7 +41,7 @@ def record(cache, images):
     return run
 
 
-async def test_what_was_made_is_found_again_until_its_image_is_removed(cache, images, record):
+async def test_a_built_step_is_a_cache_hit_until_its_image_is_removed(cache, images, record):
     assert await cache.find(KEY, STEP) is None
     made = await record("a")
     assert await cache.find(KEY, STEP) == ImageState(made)
@@ -50,7 +50,7 @@ async def test_what_was_made_is_found_again_until_its_image_is_removed(cache, im
     assert cache.list_entries() == {}
 
 
-async def test_a_miss_is_explained_by_the_last_time(cache, record):
+async def test_a_miss_is_explained_by_the_previous_build(cache, record):
     assert await cache.explain_miss(KEY, STEP) == (Reason(Changed.NEVER_CACHED),)
     await record("a")
     moved = make_cache_key("exec", "sha256:other", argv=["x"])
@@ -59,7 +59,7 @@ async def test_a_miss_is_explained_by_the_last_time(cache, record):
     assert await cache.explain_miss(other, STEP) == (Reason(Changed.FILE_ADDED, "f"),)
 
 
-async def test_only_records_count_and_not_what_an_image_says_of_itself(store, cache, images):
+async def test_only_cache_records_are_trusted_and_not_image_metadata(store, cache, images):
     """CVE-2024-24557: history and parent of an image may claim anything."""
     base = image(images, "base")
     spec = ImageSpec(
@@ -85,7 +85,7 @@ async def test_cache_from_takes_only_steps_of_the_named_images(store, cache, ima
     assert (await narrow.find(second, STEP)) is None
 
 
-async def test_the_last_time_is_also_one_that_was_cached(cache, record):
+async def test_a_cached_build_also_counts_as_the_previous_build(cache, record):
     first = make_cache_key("exec", "sha256:base", files={"f": "1"}, content="1")
     second = make_cache_key("exec", "sha256:base", files={"f": "2", "g": "1"}, content="2")
     await record("a", key=first)
@@ -106,7 +106,7 @@ async def test_use_is_counted_and_survives(cache, images, database, record):
     assert entry.uses == 2
 
 
-async def test_what_a_running_build_used_stays(cache, record):
+async def test_records_used_by_a_running_build_are_retained(cache, record):
     await record("a")
     with cache.track_build():
         assert await cache.find(KEY, STEP) is not None
@@ -119,7 +119,7 @@ async def test_what_a_running_build_used_stays(cache, record):
     assert await cache.find(KEY, STEP) is None
 
 
-async def test_tidying_drops_what_leads_nowhere(cache, images, database, record):
+async def test_cleanup_drops_dangling_records(cache, images, database, record):
     made = await record("a")
     await record("b", make_cache_key("exec", "z"), StepLocation(text="RUN z", stage="1"))
     await cache.mark_result(made.id)
@@ -160,7 +160,7 @@ async def test_steps_that_were_read_ahead_are_found_without_a_thread(cache, reco
     assert cache.list_entries()[KEY.digest].uses == 1
 
 
-async def test_reading_ahead_is_no_use_and_brings_no_removed_image_back(cache, images, record):
+async def test_prefetching_does_not_count_as_use_or_revive_a_removed_image(cache, images, record):
     made = ImageState(await record("a"))
     with await cache.prefetch([STEP]):
         assert cache.list_entries()[KEY.digest].uses == 0

@@ -46,7 +46,7 @@ def test_dockerfiles(text):
             parse(text)
 
 
-def test_bottomless_json_is_no_list():
+def test_deeply_nested_json_is_not_parsed_as_a_list():
     assert parse_dockerfile("FROM scratch\nCMD " + "[" * 60_000).stages
 
 

@@ -44,5 +44,5 @@ def test_bad_pattern(rules):
         IgnoreRules(rules)
 
 
-def test_no_rules_are_false():
+def test_an_empty_rule_set_is_falsy():
     assert not IgnoreRules("# only a comment\n\n")

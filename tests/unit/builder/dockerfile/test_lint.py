@@ -50,7 +50,7 @@ def test_rule(text, rule, line, message):
         "FROM a\nARG DOCKER_AUTH_VERSION\nENV TOKEN_FILE=/x\n",
     ],
 )
-def test_nothing_to_say(text):
+def test_a_clean_dockerfile_has_no_warnings(text):
     assert list_warnings(text) == []
 
 
@@ -63,7 +63,7 @@ def test_copies_of_ignored_files():
     assert told == [("CopyIgnoredFile", line) for line in (2, 2, 2, 3)]
 
 
-def test_the_directive_and_the_argument_choose():
+def test_the_check_directive_and_build_arg_select_rules():
     text = "FROM a AS B\nMAINTAINER x\n"
     [(rule, *_)] = list_warnings("# check=skip=StageNameCasing\n" + text)
     assert rule == "MaintainerDeprecated"
@@ -82,7 +82,7 @@ def test_unreadable_check(text):
         parse_checks(text)
 
 
-def test_every_rule_has_its_number_of_facts():
+def test_every_rule_has_a_valid_message_template_and_a_description():
     for rule in LintRule:
         assert rule.text.format("a", "b", "c")
         assert rule.description
@@ -98,13 +98,13 @@ def test_every_rule_has_its_number_of_facts():
         ("src\n", "./src/", True),
     ],
 )
-def test_ignored_files_are_told_where_that_is_certain(ignored, source, warned):
+def test_ignored_files_are_reported_only_when_certain(ignored, source, warned):
     excluded = IgnoreRules(ignored).lint_predicate
     names = [rule for rule, *_ in list_warnings(f"FROM a\nCOPY {source} /x\n", excluded=excluded)]
     assert names == ["CopyIgnoredFile"] * warned
 
 
-def test_skipping_all_leaves_what_is_asked_for():
+def test_skip_all_keeps_explicitly_enabled_rules():
     checks = parse_checks("skip=all;experimental=all")
     assert {rule for rule in LintRule if checks.is_enabled(rule)} == {
         rule for rule in LintRule if rule.experimental
@@ -126,7 +126,7 @@ def test_undefined_variables_of_a_file_that_is_only_checked():
     assert told == [(2, "$Y"), (4, "$C"), (4, "$D"), (6, "$E"), (10, "$A"), (13, "$Z"), (14,)]
 
 
-def test_a_comment_above_an_instruction_chooses_for_it_alone():
+def test_a_check_comment_applies_only_to_the_next_instruction():
     text = (
         "FROM a\n# check=skip=SecretsUsedInArgOrEnv // a name only\nENV password=x\n"
         "# check=nosuch\nENV token=y\n# check=experimental=all\n# wrong\nARG z\n"
@@ -142,7 +142,7 @@ def test_a_comment_above_an_instruction_chooses_for_it_alone():
         ("ARG V\nFROM $V\n", "base name ($V) should not be blank"),
     ],
 )
-def test_a_check_says_which_bases_a_build_would_lack(text, reason):
+def test_a_check_reports_missing_base_images(text, reason):
     with pytest.raises(BadBase) as caught:
         check_bases(parse_dockerfile(text), {})
     assert caught.value.message == reason

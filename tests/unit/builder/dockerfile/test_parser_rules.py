@@ -123,7 +123,7 @@ def test_here_documents(text, documents):
         ("FROM b\nRUN --mount=from=$x,target=/y true\n", BadInstruction, 2),
     ],
 )
-def test_errors_say_where(text, error, line):
+def test_errors_include_the_location(text, error, line):
     with pytest.raises(error) as caught:
         parse_dockerfile(text)
     where = getattr(caught.value, "where", None)

@@ -88,7 +88,7 @@ def test_option(text, expected):
         ("dst=/a,from=$x", "'from' doesn't support variable expansion, define alias stage instead"),
     ],
 )
-def test_mistake(text, message):
+def test_an_invalid_mount_is_refused(text, message):
     with pytest.raises(BadMount) as caught:
         mount(text)
     assert caught.value.message == message

@@ -16,7 +16,7 @@ from unit.builder.tables import read_table
 
 
 @pytest.mark.parametrize(("text", "message"), read_table("mistakes.txt"))
-def test_mistake(text, message):
+def test_an_invalid_dockerfile_is_refused(text, message):
     with pytest.raises(InvalidArgument) as caught:
         parse_dockerfile(text)
     assert caught.value.message == message
@@ -88,7 +88,7 @@ def test_stage_name_hides_a_later_image_only():
     assert parsed.find_earlier("one", 2).index == 1
 
 
-def test_bytes_that_are_not_utf8_stay_out_of_what_is_read():
+def test_non_utf8_bytes_do_not_reach_the_parsed_result():
     """Read with `surrogateescape`, as the engine does."""
     text = 'FROM a\nLABEL who="J\udcfcrgen"\nCOPY <<E /f\n\udcfc\nE\n'
     label, copy = parse_dockerfile(text).stages[0].instructions
@@ -102,7 +102,7 @@ def test_commands_and_paths_must_be_utf8(line):
         parse_dockerfile((b"FROM a\n" + line + b"\n").decode("utf-8", "surrogateescape"))
 
 
-def test_a_file_in_utf16_is_told_in_words_that_can_be_sent():
+def test_a_utf16_file_is_reported_with_an_encodable_message():
     text = "FROM a\n".encode("utf-16").decode("utf-8", "surrogateescape")
     with pytest.raises(BadInstruction, match="unknown instruction") as caught:
         parse_dockerfile(text)
@@ -116,7 +116,7 @@ def test_a_file_of_too_many_instructions_is_refused():
         parse_dockerfile(text)
 
 
-def test_the_nearest_stage_above_has_the_name():
+def test_a_stage_name_resolves_to_the_nearest_preceding_stage():
     file = parse_dockerfile("FROM a AS x\nFROM b AS X\nFROM x AS y\n")
     earlier = [file.find_earlier("X", before) for before in range(4)]
     assert [stage and stage.index for stage in earlier] == [None, 0, 1, 1]
@@ -137,7 +137,7 @@ def test_a_line_that_is_too_long_is_refused():
         ),
     ],
 )
-def test_only_steps_that_make_files_have_numbers_and_stages_as_bases_have_none(text, places):
+def test_only_steps_that_create_files_are_numbered_and_base_stages_are_not(text, places):
     file = parse_dockerfile(text)
     numbers = StepNumbers(file, [stage.base.base for stage in file.stages])
     steps = [step for stage in file.stages for step in (stage.base, *stage.instructions)]

@@ -15,16 +15,16 @@ from sampan.builder.dockerfile.syntax import find_syntax
         '{"syntax": "some/frontend:1", "steps": []}',
     ],
 )
-def test_it_is_found_in_the_first_lines(text):
+def test_the_syntax_directive_is_found_in_the_first_lines(text):
     assert find_syntax(text) == ("some/frontend:1", "some/frontend:1")
 
 
-def test_the_rest_of_its_line_is_for_the_frontend():
+def test_the_rest_of_the_directive_is_passed_to_the_frontend():
     assert find_syntax("# syntax=a/b --debug\n") == ("a/b", "a/b --debug")
 
 
 @pytest.mark.parametrize(
     "text", ["", "FROM x\n# syntax=a/b", "# a comment\n# syntax=a/b", "{not json", '{"syntax": 1}']
 )
-def test_other_files_ask_for_none(text):
+def test_files_without_the_directive_request_no_frontend(text):
     assert find_syntax(text) is None

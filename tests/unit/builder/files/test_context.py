@@ -54,11 +54,11 @@ def test_missing_parents_are_implied(context):
     assert context.find("dir/inner").kind.name == "DIRECTORY"
 
 
-def test_owners_of_the_client_do_not_count(context):
+def test_client_file_ownership_is_ignored(context):
     assert context.find("a.txt").uid == 0
 
 
-def test_links_are_followed_inside_only(context):
+def test_symlinks_are_resolved_only_inside_the_context(context):
     assert resolve(context, "dir/link").path == "a.txt"
     assert resolve(context, "abs/i").path == "dir/inner/i"
     assert resolve(context, "../../../etc/passwd") is None
@@ -66,7 +66,7 @@ def test_links_are_followed_inside_only(context):
         resolve(context, "loop")
 
 
-def test_climbing_member_stops_at_the_root(tmp_path):
+def test_path_traversal_in_a_member_stops_at_the_root(tmp_path):
     tree = read_context(io.BytesIO(make_tar({"../../etc/x": b"x"})), tmp_path)
     assert tree.read_text("etc/x") == "x"
     assert list(tmp_path.iterdir()) == []
@@ -88,7 +88,7 @@ def test_dockerfile_by_name(context):
         context.read_text("dir")
 
 
-def test_ignored_files_are_out_of_sight(tmp_path):
+def test_ignored_files_are_hidden(tmp_path):
     files = dict.fromkeys(("Dockerfile", "a.log", "keep.log", "sub/in", "sub/out"), b"")
     rules = b"*.log\n!keep.log\nsub\n!sub/in\nDockerfile\n"
     data = make_tar({".dockerignore": rules, "sub": None, **files})
@@ -98,7 +98,7 @@ def test_ignored_files_are_out_of_sight(tmp_path):
         assert seen.names("sub") == ["in"]
 
 
-def test_a_folder_that_only_its_files_imply_is_of_today(tmp_path):
+def test_an_implied_directory_gets_the_current_time(tmp_path):
     """A client leaves ignored folders out of the archive, not the files that come in again."""
     before_ns = time.time_ns()
     with read_context(io.BytesIO(make_tar({"a/b/f": b""})), tmp_path) as tree:

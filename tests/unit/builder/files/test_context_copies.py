@@ -47,7 +47,7 @@ def count_open():
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-async def test_only_what_has_changed_is_asked_for(fetch, tmp_path):
+async def test_only_changed_files_are_requested(fetch, tmp_path):
     copy, _, sent = await fetch(a="one", b="two")
     assert sent == ["a", "b"]
     copy.close()
@@ -58,14 +58,14 @@ async def test_only_what_has_changed_is_asked_for(fetch, tmp_path):
         assert (sent, tree.names(""), content(tree, "b")) == (expected, ["b"], b"three")
 
 
-async def test_a_part_of_the_directory_leaves_the_rest_of_the_copy(fetch):
+async def test_a_partial_transfer_keeps_the_rest_of_the_copy(fetch):
     await fetch(a="one", b="two")
     await fetch("a only", a="one")
     _, tree, sent = await fetch(a="one", b="two")
     assert (sent, content(tree, "b")) == ([], b"two")
 
 
-async def test_old_contents_give_back_their_room(copies, fetch):
+async def test_old_contents_free_their_disk_space(copies, fetch):
     for text in ("x" * (1 << 20), "y"):
         copy, tree, _ = await fetch(a=text, b="kept")
         copy.close()
@@ -81,7 +81,7 @@ async def test_a_copy_of_another_boot_is_not_trusted(copies, fetch, tmp_path):
     assert list((tmp_path / "contexts").iterdir()) == []
 
 
-async def test_a_file_that_grew_on_its_way_keeps_its_content(fetch):
+async def test_a_file_that_grew_during_the_transfer_keeps_its_content(fetch):
     _, tree, _ = await fetch(size_bytes=2, log="more", other="xy")
     assert (content(tree, "log"), content(tree, "other")) == (b"more", b"xy")
 
@@ -96,7 +96,7 @@ async def test_a_copy_in_use_is_not_removed(copies, fetch):
     assert await copies.list() == []
 
 
-async def test_links_need_their_target_in_the_same_transfer(copies, tmp_path):
+async def test_hard_links_need_their_target_in_the_same_transfer(copies, tmp_path):
     copy = await copies.open(("client",), "context")
     arrivals = IncomingContext(tmp_path, copy)
     index = arrivals.announce(TarEntry(name="a", size_bytes=1), b"a")

@@ -27,7 +27,7 @@ def names(tree, source):
 
 
 @pytest.mark.parametrize("source", ["out/secret", "/out/secret", "up/secret", "../host/secret"])
-def test_links_of_the_stage_do_not_lead_to_the_host(stage, source):
+def test_symlinks_in_a_stage_do_not_escape_to_the_host(stage, source):
     with pytest.raises(SourceMissing):
         names(stage, source)
 
@@ -41,7 +41,7 @@ def test_patterns_do_not_list_the_host(stage, source):
     assert not {"out", "up"} & set(listed)
 
 
-def test_patterns_go_through_links_of_the_stage(stage):
+def test_patterns_follow_symlinks_in_the_stage(stage):
     assert names(stage, "within/*") == ["inner/own"]
     assert resolve(stage, "within/own").path == "inner/own"
 

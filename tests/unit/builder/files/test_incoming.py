@@ -18,7 +18,7 @@ def arrivals(tmp_path):
     return IncomingContext(tmp_path)
 
 
-def test_contents_may_come_mixed(arrivals):
+def test_file_contents_may_be_interleaved(arrivals):
     arrivals.announce(TarEntry(name="d", kind=TarKind.DIRECTORY, mode=0o755))
     first = arrivals.announce(TarEntry(name="d/one", size_bytes=4, uid=7))
     two = arrivals.announce(TarEntry(name="two", size_bytes=2))
@@ -60,13 +60,13 @@ def test_hard_links_share_content(arrivals):
 
 
 @pytest.mark.parametrize("name", ["../x", "a/../../x"])
-def test_names_that_lead_out_are_refused(arrivals, name):
+def test_path_traversal_is_refused(arrivals, name):
     with pytest.raises(SampanError):
         arrivals.announce(TarEntry(name=name))
     arrivals.close()
 
 
-def test_content_nobody_asked_for_is_refused(arrivals):
+def test_unrequested_content_is_refused(arrivals):
     with pytest.raises(UnknownFile):
         arrivals.write(0, b"x")
     with pytest.raises(InvalidArgument):

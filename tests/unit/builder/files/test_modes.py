@@ -28,6 +28,6 @@ def test_mode(text, mode, is_directory, expected):
 
 
 @pytest.mark.parametrize("text", ["", "abc", "8", "77777", "u", "u=q", "u=r,", "-1", "u=rwx;"])
-def test_mistake(text):
+def test_an_invalid_mode_is_refused(text):
     with pytest.raises(InvalidChmod, match="invalid chmod parameter"):
         parse_mode(text)

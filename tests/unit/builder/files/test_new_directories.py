@@ -100,7 +100,7 @@ def _seen(root):
         ("[ab]", "/src/", {}),
     ],
 )
-def test_later_is_as_at_once(tmp_path, read, source, destination, options):
+def test_a_deferred_copy_equals_an_immediate_copy(tmp_path, read, source, destination, options):
     with_later = tmp_path / "later"
     at_once = tmp_path / "once"
     tree = read(tmp_path, FILES)
@@ -109,7 +109,7 @@ def test_later_is_as_at_once(tmp_path, read, source, destination, options):
     assert copied(with_later, tree, source, wanted, NewDirectories()) == expected
 
 
-def test_a_new_folder_waits_for_its_files(tmp_path):
+def test_a_new_directory_waits_for_its_files(tmp_path):
     later = NewDirectories()
     root = tmp_path / "root"
     root.mkdir()
@@ -135,7 +135,7 @@ def test_no_source_makes_a_whiteout(tmp_path):
     assert not (root / "src" / "dir" / "passwd").exists()
 
 
-def test_each_file_of_a_new_folder_is_counted_for_the_early_sync(tmp_path):
+def test_each_file_of_a_new_directory_is_counted_for_the_early_sync(tmp_path):
     (tmp_path / "source").mkdir()
     for name, size in ("empty", 0), ("large", 1 << 20):
         (tmp_path / "source" / name).write_bytes(bytes(size))

@@ -7,7 +7,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 
 
-def test_a_here_document_is_of_today():
+def test_a_heredoc_gets_the_current_time():
     """Zip archives, and so Python's wheels, refuse files older than 1980."""
     before_ns = gotime.now_ns()
     fetched = FetchedSources(CopySources(sources=(), inline=(("setup.py", b"x"),)), None, Workers())

@@ -20,7 +20,7 @@ def trees(tmp_path):
     return {name: DirectoryTree(tmp_path / name) for name in ("amd64", "arm64")}
 
 
-def test_merged_folders_have_the_files_of_all(trees):
+def test_merged_directories_have_the_files_of_all(trees):
     trees["told"] = FlatTree([(TarEntry(name="a.json"), b"{}")])
     merged = MergedTree(trees)
     names = [entry.name for entry in walk(merged, "")]

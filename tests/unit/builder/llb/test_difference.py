@@ -35,7 +35,7 @@ def compare(trees, layer=None):
     return difference.is_whole_layer, read_layer(into)
 
 
-def test_new_changed_and_removed_files_are_in_it(trees):
+def test_a_diff_has_new_changed_and_removed_files(trees):
     _, upper, into = trees
     (upper / "d/gone").unlink()
     (upper / "d/changed").write_text("new")
@@ -46,7 +46,7 @@ def test_new_changed_and_removed_files_are_in_it(trees):
     assert (into / "d/twin").stat().st_ino == (into / "d/changed").stat().st_ino
 
 
-def test_a_folder_counts_by_its_own_attributes_only(trees):
+def test_a_directory_is_compared_only_by_its_own_attributes(trees):
     _, upper, into = trees
     os.utime(upper / "other", ns=(1, 1))
     (upper / "d/sub").chmod(0o700)
@@ -55,12 +55,12 @@ def test_a_folder_counts_by_its_own_attributes_only(trees):
     assert stat.S_IMODE((into / "d/sub").stat().st_mode) == 0o700
 
 
-def test_equal_trees_differ_in_nothing(trees):
+def test_equal_trees_have_an_empty_diff(trees):
     compare(trees)
     assert list(trees[2].iterdir()) == []
 
 
-def test_a_layer_is_whole_unless_something_in_it_is_as_before(trees, tmp_path):
+def test_a_layer_equals_the_diff_unless_it_contains_unchanged_entries(trees, tmp_path):
     _, upper, _ = trees
     layer = tmp_path / "layer"
     (layer / "d").mkdir(parents=True)
@@ -71,7 +71,7 @@ def test_a_layer_is_whole_unless_something_in_it_is_as_before(trees, tmp_path):
     assert not compare(trees, layer)[0]
 
 
-def test_only_names_in_the_layer_are_looked_at_unless_it_hides_a_folder(trees, tmp_path):
+def test_only_paths_in_the_layer_are_compared_unless_it_hides_a_directory(trees, tmp_path):
     _, upper, _ = trees
     layer = tmp_path / "layer"
     (layer / "d").mkdir(parents=True)

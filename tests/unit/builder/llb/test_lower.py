@@ -15,7 +15,7 @@ from sampan.wire.buildkit.protobuf import encode
         LlbOp(file=FileOp([FileAction(input=0, rm=RmAction("/x"))])),
     ],
 )
-def test_an_input_that_is_not_there_is_told(op):
+def test_a_missing_input_is_reported(op):
     lowering = LlbLowering(tools=None, images=None, contexts=None)
     with pytest.raises(BadDefinition, match="an input"):
         lowering.lower(Definition([encode(op), encode(LlbOp())]))

@@ -97,7 +97,7 @@ def test_workdirs_stack():
     assert history(lowered) == "/bin/sh -c #(nop) WORKDIR /a/c"
 
 
-def test_a_cmd_of_the_base_goes_with_a_new_entrypoint_and_an_own_one_stays():
+def test_a_new_entrypoint_clears_an_inherited_cmd_but_not_an_explicit_cmd():
     base = ImageRunConfig(Cmd=["old"])
     assert stage('FROM x\nENTRYPOINT ["e"]\n', base).config.Cmd is None
     own = stage('FROM x\nCMD ["new"]\nENTRYPOINT ["e"]\n', base)
@@ -109,7 +109,7 @@ def test_a_line_sees_the_state_before_it():
     assert lowered.config.Env == ["PATH=p", "a=2", "b=1"]
 
 
-def test_run_gets_arguments_and_says_so():
+def test_run_gets_build_args_and_records_them():
     lowered = stage(
         "FROM x\nARG b=2\nARG a\nARG unset\nENV e=1\nRUN go $a\n",
         given={"a": "1", "HTTP_PROXY": "p"},
@@ -145,7 +145,7 @@ def test_platform_arguments_count_when_declared(name):
 
 @pytest.mark.parametrize("spell", [str.upper, str.lower])
 @pytest.mark.parametrize("scheme", ["http", "https", "ftp", "no", "all"])
-def test_proxies_are_there_undeclared_and_count_when_declared(scheme, spell):
+def test_proxy_args_are_predefined_and_affect_the_cache_only_when_declared(scheme, spell):
     name = spell(f"{scheme}_proxy")
     given = {name: "p"}
     silent = stage("FROM x\nRUN a\n", given=given)
@@ -163,7 +163,7 @@ def test_global_arguments_need_to_be_declared_again():
     assert stage(text, given={"g": "2"}).config.Labels == {"a": "", "b": "2"}
 
 
-def test_the_later_one_of_env_and_arg_counts():
+def test_the_later_of_env_and_arg_wins():
     assert stage("FROM x\nENV a=env\nARG a=arg\nLABEL l=$a\n").config.Labels["l"] == "arg"
     assert stage("FROM x\nARG a=arg\nENV a=env\nLABEL l=$a\n").config.Labels["l"] == "env"
 
@@ -230,17 +230,17 @@ def test_a_mount_can_not_be_the_root():
         ("--device=vendor.com/x=y", "device"),
     ],
 )
-def test_what_needs_leave(flag, what):
+def test_options_that_require_an_entitlement(flag, what):
     with pytest.raises(NotEntitled, match=f"{what} is not allowed"):
         stage(f"FROM x\nRUN {flag} true\n")
 
 
-def test_devices_are_refused_with_leave_too():
+def test_devices_are_refused_even_with_an_entitlement():
     with pytest.raises(Unsupported, match="--device is not supported"):
         stage("FROM x\nRUN --device=v.com/x=y true\n", entitlements=frozenset({"device=v.com/x"}))
 
 
-def test_what_is_given_leave():
+def test_granted_entitlements_are_applied():
     allowed = frozenset({"network.host"})
     lowered = stage("FROM x\nRUN --network=host true\n", entitlements=allowed)
     assert lowered.chain[-1].op.program.network == "host"
@@ -267,7 +267,7 @@ def test_undefined_variables_are_noted_once():
     assert lowered.take_undefined() == []
 
 
-def test_triggers_may_hold_the_whole_language():
+def test_onbuild_triggers_support_the_full_syntax():
     lowering = stage("FROM x\nONBUILD RUN --mount=type=tmpfs,target=/t <<EOF\necho\nEOF\n")
     [expression] = lowering.config.OnBuild
     trigger = parse_trigger(expression)

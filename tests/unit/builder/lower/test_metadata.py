@@ -64,7 +64,7 @@ def test_value_of_the_client_beats_default_beats_global():
     assert stage.values == {"who": "cli", "G": "global", "G2": "default"}
 
 
-def test_a_stage_goes_on_with_the_arguments_of_its_base():
+def test_a_stage_inherits_the_build_args_of_its_base():
     below = StageScope(scope())
     below.declare("a", "arg")
     child = below.copy_for_child()

@@ -72,13 +72,13 @@ def test_targets_inherit_and_expressions_have_their_values():
     assert targets["worker-2-0"]["tags"] == ["a:2.0"]
 
 
-def test_variables_take_the_environment_in_their_defaults_kind():
+def test_environment_values_are_converted_to_the_type_of_the_default():
     _, targets = read(TAG="7", DEBUG="1")
     assert targets["web"]["tags"][0] == "shop/web:7"
     assert targets["_common"]["args"]["MODE"] == "debug"
 
 
-def test_groups_and_matrices_are_resolved_and_needs_come_first():
+def test_groups_and_matrices_are_resolved_and_dependencies_come_first():
     file, targets = read()
     chosen, groups = file.expand_groups(["default"], targets)
     assert chosen == ["web", "worker-1-0", "worker-2-0"]
@@ -121,7 +121,7 @@ def test_wrong_overrides_are_refused(change, message):
         read(changes=[change])
 
 
-def test_a_target_becomes_words_of_build():
+def test_a_target_becomes_build_command_arguments():
     _, targets = read()
     words = list_build_args(targets["web"], {"base": "docker-image://x"})
     assert words == [
@@ -159,7 +159,7 @@ def test_a_target_becomes_words_of_build():
         ('group "a" { targets = "x" }', "targets must be a list"),
     ],
 )
-def test_what_is_wrong_is_said(text, message):
+def test_errors_are_reported(text, message):
     with pytest.raises(SampanError, match=message):
         file, targets = read(text)
         file.expand_groups(["a"], targets)
@@ -172,7 +172,7 @@ def test_groups_may_name_each_other():
     assert file.expand_groups(["a"], targets)[0] == ["x"]
 
 
-def test_attributes_that_nobody_reads_are_reported():
+def test_unused_attributes_are_reported():
     file, _ = read('target "a" { tagz = ["x"] }')
     assert file.warnings == {"target a: unknown attribute tagz has no effect"}
 
@@ -183,7 +183,7 @@ def test_a_variable_without_a_default_is_empty_and_empty_tags_are_left_out():
     assert read_target(text, TAG="2")["tags"] == ["app:2", "app:new"]
 
 
-def test_constants_and_other_targets_have_names():
+def test_constants_and_other_targets_can_be_referenced():
     text = """
     name = "x"
     target "t" {
@@ -200,7 +200,7 @@ def test_constants_and_other_targets_have_names():
     assert target["args"] == {"GO": "1.22", "NONE": "true"}
 
 
-def test_a_function_takes_more_arguments():
+def test_a_function_can_be_variadic():
     text = """
     function "tag" {
       params = [name]
@@ -226,7 +226,7 @@ def test_variables_with_a_type_take_lists_and_objects():
     assert read_target(text, **given)["args"] == {"l": "b", "m": "2", "o": "true"}
 
 
-def test_lists_that_are_added_to_what_is_inherited():
+def test_some_lists_are_appended_to_inherited_values():
     text = """
     target "base" {
       annotations = ["index:a=1"]

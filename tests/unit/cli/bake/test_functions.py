@@ -183,6 +183,6 @@ def test_every_function_has_a_case():
         ('"%{ if true }x"', "expected 'endif'"),
     ],
 )
-def test_expressions_without_a_value_say_why(expression, message):
+def test_invalid_expressions_report_the_reason(expression, message):
     with pytest.raises(SampanError, match=re.escape(message)):
         evaluate(expression)

@@ -21,13 +21,13 @@ def wanted(line):
         ("--attest=type=sbom --sbom=false --provenance=true", "provenance"),
     ],
 )
-def test_the_last_one_of_a_type_holds(line, kinds):
+def test_the_last_attestation_of_a_type_wins(line, kinds):
     assert wanted(line) == {
         f"attest:{kind.split(',')[0]}": f"type={kind}" for kind in kinds.split()
     }
 
 
 @pytest.mark.parametrize("text", ["mode=max", "type=sbom,disabled=maybe", "sbom"])
-def test_what_says_no_type_is_refused(text):
+def test_an_attestation_without_a_type_is_refused(text):
     with pytest.raises(Exit, match="--attest"):
         wanted(f"--attest={text}")

@@ -12,12 +12,12 @@ ANSWER = {
 
 
 @pytest.mark.parametrize("text", ["build", "", "build,format=json"])
-def test_build_is_no_question(text):
+def test_call_build_is_not_a_subrequest(text):
     assert parse_call(text) is None
 
 
 @pytest.mark.parametrize("text", ["nonsense", "check,outline", "check,colour=red"])
-def test_unknown_questions_are_refused(text):
+def test_unknown_call_methods_are_refused(text):
     with pytest.raises(ValueError, match=r"is not one of|invalid field"):
         parse_call(text)
 
@@ -31,6 +31,6 @@ def test_unknown_questions_are_refused(text):
         ("outline,ignorestatus=true", "TARGET   DESCRIPTION\n", 0),
     ],
 )
-def test_answers_are_shown_as_asked(capsys, text, shown, status):
+def test_results_are_shown_in_the_requested_format(capsys, text, shown, status):
     assert print_call_result(parse_call(text), ANSWER) == status
     assert capsys.readouterr().out == shown

@@ -51,7 +51,7 @@ def test_one_step_after_the_other():
     )  # fmt: skip
 
 
-def test_a_step_that_speaks_keeps_the_floor_until_it_ends():
+def test_the_output_of_a_step_is_not_interleaved_until_it_finishes():
     assert shown(
         vertex("one"), log("one", b"a\n"), vertex("two"), log("two", b"b\n"),
         log("one", b"c\n"), vertex("one", 100, 101), vertex("two", 100, 102),
@@ -61,7 +61,7 @@ def test_a_step_that_speaks_keeps_the_floor_until_it_ends():
     )  # fmt: skip
 
 
-def test_a_switch_is_told_when_the_build_ends_early():
+def test_a_switch_between_steps_is_marked_when_the_build_ends_early():
     said = shown(vertex("one"), log("one", b"a\n"), vertex("two"), log("two", b"b"))
     assert said == "#1 one\n#1 0.500 a\n#1 ...\n\n#2 two\n"
 

@@ -55,7 +55,7 @@ def request(*words):
 
 
 @pytest.mark.parametrize("name", sorted(FLAGS.keys() - HERE - NEVER))
-def test_every_flag_counts(name):
+def test_every_flag_has_an_effect(name):
     flag = FLAGS[name]
     value = VALUES.get(name, "2")
     if flag.kind == "bool":

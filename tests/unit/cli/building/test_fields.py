@@ -60,7 +60,7 @@ def test_caches():
         ),
     ],
 )
-def test_annotations_say_what_they_are_for(text, attributes):
+def test_annotations_specify_their_level(text, attributes):
     assert fields.parse_annotation(text) == attributes
 
 
@@ -79,7 +79,7 @@ def test_annotations_say_what_they_are_for(text, attributes):
         ("annotation", "manifest[linux/arm64:a=b", "invalid annotation type"),
     ],
 )
-def test_values_that_make_no_sense(kind, text, message):
+def test_invalid_values_are_refused(kind, text, message):
     environment = [{}] if kind in {"secret", "agent"} else []
     with pytest.raises(ValueError, match=message):
         getattr(fields, f"parse_{kind}")(text, *environment)

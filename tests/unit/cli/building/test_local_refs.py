@@ -27,11 +27,11 @@ from sampan.cli.building.local_refs import (
         ({"vcs:source": "https://a/b"}, "", "", "https://a/b"),
     ],
 )
-def test_a_build_is_named_after_its_place(attributes, source, dockerfile, name):
+def test_a_build_is_named_after_its_context_path(attributes, source, dockerfile, name):
     assert format_build_name(attributes, source, dockerfile) == name
 
 
-def test_places_are_kept_in_buildxs_own_files(tmp_path, write):
+def test_context_paths_are_stored_in_buildx_state_files(tmp_path, write):
     context = SimpleNamespace(environment={}, directory=str(tmp_path))
     save_local_paths(context, "abc", "shop", "")
     assert (tmp_path / "buildx/refs/default/default/abc").exists()

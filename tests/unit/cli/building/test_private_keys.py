@@ -19,7 +19,7 @@ def key(fields, *, cipher=b"none", count=1):
     return b"-----BEGIN OPENSSH PRIVATE KEY-----\n%s-----END OPENSSH PRIVATE KEY-----\n" % text
 
 
-def test_a_key_loses_its_name_and_nothing_else():
+def test_only_the_comment_is_stripped_from_a_key():
     parts = [b"ssh-ed25519", b"p" * 32, b"s" * 64]
     told = b"\x11" + b"".join(map(string, [*parts, b""]))
     assert make_add_request(key([*parts, b"me@home"])) == string(told)
@@ -36,5 +36,5 @@ def test_a_key_loses_its_name_and_nothing_else():
         key([]),
     ],
 )
-def test_others_are_for_ssh_add(content):
+def test_unsupported_keys_are_left_to_ssh_add(content):
     assert make_add_request(content) is None

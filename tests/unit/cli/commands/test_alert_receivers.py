@@ -6,7 +6,7 @@ from sampan.cli.commands.recorder import alerts
 
 
 @pytest.mark.parametrize("node_id", ["", "n1"])
-def test_only_a_swarm_s_node_mentions_the_others(sampan, engine, monkeypatch, node_id):
+def test_only_a_swarm_node_mentions_other_nodes(sampan, engine, monkeypatch, node_id):
     monkeypatch.setattr(alerts, "call_recorder", lambda *_: {"Id": "1", "Kind": "mail"})
     engine.on("GET", "/info", {"Swarm": {"NodeID": node_id}})
     outcome = sampan("alerts add mailto://me@example.com")

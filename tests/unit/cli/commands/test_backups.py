@@ -20,7 +20,7 @@ def test_a_job_with_an_outcome_has_succeeded(sampan, engine):
     assert sampan("backup").err == ""
 
 
-def test_an_unknown_kind_of_repository_is_not_taken_for_a_folder(sampan):
+def test_an_unknown_kind_of_repository_is_not_taken_for_a_directory(sampan):
     assert "must be a directory or begin with" in sampan("backup", "--to", "ftp:host").err
 
 

@@ -10,11 +10,11 @@ def _place(engine, write):
     engine.on("GET", "/version", {"Version": "28.3.0", "Os": "linux", "Arch": "amd64"})
 
 
-def test_the_version_reads_as_buildx_own(sampan):
+def test_the_version_has_the_buildx_format(sampan):
     assert sampan("buildx", "version").out.startswith("github.com/docker/buildx v0.")
 
 
-def test_a_builder_of_ones_own_can_be_made_used_and_removed(sampan):
+def test_a_custom_builder_can_be_created_used_and_removed(sampan):
     made = sampan("buildx", "create", "--name", "ci", "--use", "--driver-opt", "network=host")
     assert (made.status, made.out) == (0, "ci\n")
     assert "--driver-opt has no effect" in made.err
@@ -27,7 +27,7 @@ def test_a_builder_of_ones_own_can_be_made_used_and_removed(sampan):
     assert "default*" in sampan("buildx", "ls").out
 
 
-def test_programs_read_builders_with_their_nodes(sampan):
+def test_machine_readable_output_lists_builders_with_their_nodes(sampan):
     sampan("buildx", "create", "--name", "ci")
     for text in ("json", "{{json . }}"):
         rows = map(json.loads, sampan("buildx", "ls", "--format", text).out.splitlines())
@@ -35,7 +35,7 @@ def test_programs_read_builders_with_their_nodes(sampan):
         assert shown == [("ci", False, "running"), ("default", True, "running")]
 
 
-def test_what_there_is_no_builder_for_is_refused_by_name(sampan, engine):
+def test_unsupported_builder_options_are_refused_by_name(sampan, engine):
     assert "driver kubernetes is not supp" in sampan("buildx", "create", "--driver=kubernetes").err
     for line in ("use x1", "build --builder=x1 .", "--builder x1 build ."):
         assert sampan(f"buildx {line}").err.endswith('no builder "x1" found\n')
@@ -57,7 +57,7 @@ def test_bake_prints_the_targets_of_files_that_it_finds(sampan, write):
     assert (web["context"], web["dockerfile"]) == ("app", "Dockerfile")
 
 
-def test_bake_heeds_what_compose_files_say_for_it(sampan, tmp_path):
+def test_bake_honors_x_bake_in_compose_files(sampan, tmp_path):
     own = "{tags: [b:2], platforms: linux/arm64 linux/amd64, cache-to: type=inline, no-cache: true}"
     (tmp_path / "compose.yaml").write_text(
         f"services: {{web.v1: {{image: a:1, build: {{context: ., tags: [a:2], x-bake: {own}}}}}}}"
@@ -69,7 +69,7 @@ def test_bake_heeds_what_compose_files_say_for_it(sampan, tmp_path):
 
 
 @pytest.mark.parametrize(("tags", "expected"), [("[b:2]", ["b:2"]), ("[]", ["a:1"])])
-def test_tags_for_bake_take_the_place_of_the_image(sampan, tmp_path, tags, expected):
+def test_x_bake_tags_override_the_image_name(sampan, tmp_path, tags, expected):
     build = f"{{context: ., x-bake: {{tags: {tags}}}}}"
     (tmp_path / "compose.yaml").write_text(f"services: {{web: {{image: a:1, build: {build}}}}}")
     assert json.loads(sampan("buildx", "bake", "--print").out)["target"]["web"]["tags"] == expected
@@ -90,7 +90,7 @@ def test_bake_takes_compose_files_whose_dockerfiles_are_elsewhere(sampan, tmp_pa
     assert dockerfiles == ["Dockerfile", "Dockerfile", "Own", "other/Dockerfile"]
 
 
-def test_a_policy_beside_the_dockerfile_is_not_passed_over_in_silence(sampan, engine, tmp_path):
+def test_a_policy_next_to_the_dockerfile_is_not_silently_ignored(sampan, engine, tmp_path):
     (tmp_path / "Dockerfile").write_text("FROM scratch\n")
     (tmp_path / "Dockerfile.rego").write_text("package docker\n")
     engine.on("POST", "/build", b"")
@@ -120,7 +120,9 @@ def test_a_prune_may_be_bounded(sampan, engine):
         ('entitlements = ["security.insecure"]', "security.insecure"),
     ],
 )
-def test_bake_needs_leave_for_what_lies_outside(sampan, tmp_path, monkeypatch, attributes, grant):
+def test_bake_needs_an_entitlement_for_paths_outside_the_working_directory(
+    sampan, tmp_path, monkeypatch, attributes, grant
+):
     (tmp_path / "app").mkdir()
     (tmp_path / "app/docker-bake.hcl").write_text(f'target "default" {{ {attributes} }}')
     (tmp_path / "app/link").symlink_to(tmp_path / "other")

@@ -54,7 +54,7 @@ def test_run_detached_prints_the_id_and_still_waits_first(sampan, runnable):
     assert not runnable.requests[0].json["AttachStdout"]
 
 
-def test_run_tells_the_size_of_the_terminal_before_the_start(sampan, runnable, monkeypatch):
+def test_run_sends_the_terminal_size_before_the_start(sampan, runnable, monkeypatch):
     monkeypatch.setattr("sampan.cli.terminal.get_size", lambda _descriptor: (33, 101))
     assert sampan("run", "-d", "-t", "busybox", "sh").status == 0
     assert runnable.requests[0].json["HostConfig"]["ConsoleSize"] == [33, 101]
@@ -96,7 +96,7 @@ def test_run_pulls_a_missing_image_and_tries_again(sampan, engine):
     assert pull.headers["x-registry-auth"] == "e30="
 
 
-def test_run_never_pulls_when_told_so(sampan, engine):
+def test_run_does_not_pull_with_pull_never(sampan, engine):
     engine.on("POST", "/containers/create", MISSING, 404)
     sampan.refusal("run --pull never busybox", status=125)
     assert engine.paths() == ["POST /containers/create"]
@@ -146,13 +146,13 @@ def test_logs_are_split_into_the_two_streams(sampan, engine):
     assert engine.requests[1].query == {**streams, "tail": "5", "timestamps": "1", "since": "0"}
 
 
-def test_logs_since_no_time_at_all_are_refused_before_any_is_read(sampan):
+def test_logs_refuses_an_invalid_since_before_reading(sampan):
     said = sampan.refusal("logs --since soon c1")
     first = said.splitlines()[0]
     assert first == 'invalid value for "since": failed to parse value as time or duration: "soon"'
 
 
-def test_an_error_inside_a_stream_ends_with_1(sampan, engine):
+def test_an_error_inside_a_stream_exits_1(sampan, engine):
     engine.on("GET", f"/containers/{ID}/logs", encode_frame(3, b"disk failed"))
     assert sampan.refusal("logs", "c1") == ("error from daemon in stream: disk failed\n")
 
@@ -166,14 +166,14 @@ def test_several_names_print_what_worked_and_fail_once(sampan, engine):
     assert all(request.query == {"t": "3"} for request in engine.requests)
 
 
-def test_forced_rm_of_nothing_is_no_failure(sampan, engine):
+def test_forced_rm_of_a_missing_container_succeeds(sampan, engine):
     engine.on("DELETE", "/containers/no", {"message": "No such container: no"}, 404)
     outcome = sampan("rm", "-f", "no")
     assert (outcome.status, outcome.err) == (0, "")
     assert sampan("rm", "no").status == 1
 
 
-def test_start_names_those_that_failed(sampan, engine):
+def test_start_lists_the_containers_that_failed(sampan, engine):
     engine.on("POST", "/containers/a/start", status=204)
     engine.on("POST", "/containers/no/start", {"message": "No such container: no"}, 404)
     outcome = sampan("start", "a", "no")
@@ -208,7 +208,7 @@ def test_diff_and_top(sampan, engine):
     assert engine.requests[-1].query == {"ps_args": "-o pid,comm"}
 
 
-def test_the_apis_socket_comes_with_the_users_logins(sampan, engine):
+def test_use_api_socket_also_injects_the_user_credentials(sampan, engine):
     config = {"auths": {"reg.example": {"auth": base64.b64encode(b"me:secret").decode()}}}
     sampan.configure(**config)
     engine.on("POST", "/containers/create", {"Id": "c1"}, status=201)
@@ -221,7 +221,7 @@ def test_the_apis_socket_comes_with_the_users_logins(sampan, engine):
         assert json.load(files.extractfile("run/secrets/docker/config.json")) == config
 
 
-def test_who_has_a_configuration_in_the_container_keeps_it(sampan, engine):
+def test_an_explicit_docker_config_in_the_container_is_kept(sampan, engine):
     engine.on("POST", "/containers/create", {"Id": "c1"}, status=201)
     sampan("create", "--use-api-socket", "-e", "DOCKER_CONFIG=/mine", "busybox")
     assert engine.paths() == ["POST /containers/create"]

@@ -41,12 +41,12 @@ def test_the_engine_is_that_of_the_context_in_use(sampan, ship, engine):
     assert sampan("ps", "-q", DOCKER_HOST="unix:///nosuch").status == 1
 
 
-def test_host_and_context_rule_each_other_out(sampan, engine):
+def test_host_and_context_are_mutually_exclusive(sampan, engine):
     outcome = sampan("-H", engine.address, "-c", "ship", "ps")
     assert outcome.err == "conflicting options: cannot specify both --host and --context\n"
 
 
-def test_one_in_use_is_not_removed_by_accident(sampan, ship):
+def test_the_current_context_is_not_removed_by_accident(sampan, ship):
     sampan("context", "use", "ship", DOCKER_HOST="")
     refused = sampan("context", "rm", "ship", DOCKER_HOST="")
     assert refused.err == 'context "ship" is in use, set -f flag to force remove\n'
@@ -55,7 +55,7 @@ def test_one_in_use_is_not_removed_by_accident(sampan, ship):
     assert sampan("context", "rm", "default").status == 1
 
 
-def test_the_listing_marks_the_current_one_and_says_what_is_wrong(sampan, ship, engine):
+def test_the_listing_marks_the_current_context_and_shows_errors(sampan, ship, engine):
     table = sampan("context", "ls", DOCKER_CONTEXT="gone", DOCKER_HOST="").out.splitlines()
     assert [line.split()[0] for line in table] == ["NAME", "default", "gone", "ship"]
     assert table[2].startswith("gone *")
@@ -64,7 +64,7 @@ def test_the_listing_marks_the_current_one_and_says_what_is_wrong(sampan, ship, 
     assert (row["Name"], row["Current"], row["DockerEndpoint"]) == ("ship", False, engine.address)
 
 
-def test_tls_files_go_along_and_are_exported(sampan, tmp_path):
+def test_tls_files_are_stored_and_exported(sampan, tmp_path):
     (tmp_path / "ca").write_text("certificate")
     archive = tmp_path / "saved"
     host = f"host=tcp://127.0.0.1:1,ca={tmp_path}/ca"
@@ -92,12 +92,12 @@ def test_tls_files_go_along_and_are_exported(sampan, tmp_path):
         (["import", "x1", "/dev/null"], "invalid context"),
     ],
 )
-def test_what_is_wrong_is_said(sampan, words, message):
+def test_errors_are_reported(sampan, words, message):
     assert message in sampan.refusal("context", *words)
 
 
 @pytest.mark.parametrize("values", ["[]", "[" * 100_000, *map(json.dumps, WRONG)], ids=range(6))
-def test_what_describes_no_context_is_neither_imported_nor_in_the_way(sampan, tmp_path, values):
+def test_invalid_context_metadata_is_not_imported_and_blocks_nothing(sampan, tmp_path, values):
     (tmp_path / "saved").write_bytes(make_tar({"meta.json": values.encode()}))
     outcome = sampan("context", "import", "one", str(tmp_path / "saved"))
     assert (outcome.status, outcome.err.startswith("invalid context: meta.json: ")) == (1, True)
@@ -108,7 +108,7 @@ def test_what_describes_no_context_is_neither_imported_nor_in_the_way(sampan, tm
     assert 'context "one": ' in sampan("context", "inspect", "one").err
 
 
-def test_the_programs_own_streams_reach_the_engine(sampan, engine):
+def test_dial_stdio_connects_standard_streams_to_the_engine(sampan, engine):
     engine.on("GET", "/_ping", b"OK")
     answer = sampan("system", "dial-stdio", stdin=b"GET /_ping HTTP/1.1\r\nHost: x\r\n\r\n")
     assert (answer.status, answer.out.endswith("\r\n\r\nOK")) == (0, True)

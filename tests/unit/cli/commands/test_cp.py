@@ -34,7 +34,7 @@ def names(data):
     ],
 )
 @pytest.mark.usefixtures("write")
-def test_what_comes_out_gets_its_name(sampan, engine, words, files, written):
+def test_files_copied_out_get_the_destination_name(sampan, engine, words, files, written):
     header = stat_header("g") if "g" in files else stat_header("d", DIRECTORY)
     engine.on("GET", "/containers/c/archive", make_tar(files), headers=header)
     assert sampan(f"cp {words}").status == 0
@@ -53,7 +53,7 @@ def test_an_archive_can_not_write_outside_the_target(sampan, engine, tmp_path, l
     assert not (tmp_path / "evil").exists()
 
 
-def test_to_a_new_name_but_not_into_a_directory_that_is_not_there(sampan, engine, write):
+def test_to_a_new_name_but_not_into_a_missing_directory(sampan, engine, write):
     write("d/x", "1")
     engine.on("HEAD", "/containers/c/archive", {"message": "no"}, 404)
     engine.on("PUT", "/containers/c/archive")
@@ -64,7 +64,7 @@ def test_to_a_new_name_but_not_into_a_directory_that_is_not_there(sampan, engine
     assert sampan.refusal("cp d/x c:/no/") == "no such directory\n"
 
 
-def test_to_a_directory_behind_a_link_and_to_one_without(sampan, engine, write):
+def test_to_a_directory_with_and_without_a_symlink(sampan, engine, write):
     write("f", "x")
     engine.on("HEAD", "/containers/c/archive", headers=stat_header("l", SYMLINK, "real"))
     engine.on("HEAD", "/containers/c/archive", headers=stat_header("real", DIRECTORY))

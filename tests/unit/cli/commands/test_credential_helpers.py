@@ -93,7 +93,7 @@ def test_an_identity_token_is_marked(sampan, engine, helper):
     assert auth_header(engine.requests[-1])["identitytoken"] == "tok"
 
 
-def test_a_missing_helper_is_named(sampan, engine):
+def test_a_missing_helper_is_reported(sampan, engine):
     sampan.configure(credHelpers={"reg.example": "nosuch"})
     outcome = login(sampan, engine)
     assert outcome.status == 1
@@ -139,7 +139,7 @@ def test_credentials_of_the_environment_come_first(sampan, engine):
      json.dumps({"auths": {"reg.example": ENTRY | {"email": "secret"}}}),
      json.dumps({"auths": {}, "credsStore": "secret"})],
 )  # fmt: skip
-def test_what_cant_be_read_there_is_said_without_showing_it(sampan, engine, value):
+def test_invalid_environment_credentials_are_reported_without_showing_them(sampan, engine, value):
     sampan.configure(auths={"reg.example": MINE})
     engine.on("POST", "/images/create", {"status": "done"})
     outcome = sampan("pull", "reg.example/x", DOCKER_AUTH_CONFIG=value)

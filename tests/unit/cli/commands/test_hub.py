@@ -9,7 +9,7 @@ from sampan.cli.commands import hub
 
 
 @pytest.mark.parametrize("command", [hub.HUB, hub.GC, hub.AUDIT, hub.USER, hub.ORG, hub.RULES])
-def test_without_its_libraries_it_says_what_to_type(command, monkeypatch, capsys):
+def test_missing_hub_libraries_print_the_install_command(command, monkeypatch, capsys):
     monkeypatch.setattr(sampan, "hub", sampan.hub)  # importing it anew puts another one there
     for name in [name for name in sys.modules if name.startswith("sampan.hub")]:
         monkeypatch.delitem(sys.modules, name)

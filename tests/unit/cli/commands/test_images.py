@@ -15,7 +15,7 @@ PULL = lines(
 )
 
 
-def test_pull_prints_plain_lines_without_the_ticks(sampan, engine):
+def test_pull_prints_plain_lines_without_progress_updates(sampan, engine):
     engine.on("POST", "/images/create", PULL)
     assert sampan("pull", "busybox").out == (
         "Using default tag: latest\n"
@@ -32,7 +32,7 @@ def test_pull_quiet_prints_the_name_only(sampan, engine):
     assert engine.requests[0].query == {"fromImage": "localhost:5000/x", "tag": "1"}
 
 
-def test_failures_inside_the_progress_end_with_1(sampan, engine):
+def test_a_failure_in_the_progress_stream_exits_1(sampan, engine):
     engine.on("POST", "/images/create", lines({"errorDetail": {"message": "no"}, "error": "no"}))
     assert sampan.refusal("pull", "busybox") == ("no\n")
 
@@ -50,12 +50,12 @@ def test_tag_normalises_the_target(sampan, engine):
     assert 'Error parsing reference: "B" is not a valid repository/tag' in sampan("tag a B").err
 
 
-def test_rmi_tells_what_went(sampan, engine):
+def test_rmi_prints_what_was_removed(sampan, engine):
     engine.on("DELETE", "/images/a:1", [{"Untagged": "a:1"}, {"Deleted": "sha256:1"}])
     assert sampan("rmi", "a:1").out == "Untagged: a:1\nDeleted: sha256:1\n"
 
 
-def test_save_leaves_no_part_of_a_file(sampan, engine, tmp_path):
+def test_save_leaves_no_partial_file(sampan, engine, tmp_path):
     engine.on("GET", "/images/get", b"tar")
     assert sampan("save", "-o", str(tmp_path / "s.tar"), "a", "b").status == 0
     assert (tmp_path / "s.tar").read_bytes() == b"tar"
@@ -95,7 +95,7 @@ PLATFORM = {"os": "linux", "architecture": "arm64", "variant": "v8"}
         (["rmi", "x"], "DELETE /images/x", "platforms"),
     ],
 )
-def test_a_platform_goes_along_as_json(sampan, engine, words, asked, key):
+def test_the_platform_is_sent_as_json(sampan, engine, words, asked, key):
     engine.on(*asked.split(), b"" if "push" in asked else [])
     sampan(*words, "--platform", "Linux/ARM64/v8")
     assert json.loads(engine.requests[0].query[key]) == PLATFORM

@@ -21,7 +21,7 @@ def images(engine):
     engine.on("GET", "/images/json", [untagged, tagged])
 
 
-def test_the_tree_has_names_platforms_and_who_is_used(sampan):
+def test_the_tree_shows_names_platforms_and_which_images_are_in_use(sampan):
     assert sampan("images", "--tree").out.splitlines() == [
         "IMAGE            ID             DISK USAGE   CONTENT SIZE   EXTRA",
         "b:1           ",
@@ -37,5 +37,5 @@ def test_untagged_images_show_when_asked_for(sampan):
 
 
 @pytest.mark.parametrize("flag", ["--quiet", "--no-trunc", "--digests", "--format=json"])
-def test_the_tree_has_one_shape(sampan, flag):
+def test_the_tree_refuses_formatting_flags(sampan, flag):
     assert sampan.refusal("images", "--tree", flag).endswith("is not yet supported with --tree\n")

@@ -24,7 +24,7 @@ def test_prints_the_engines_json_indented(sampan):
     assert '        "Empty": []\n    }\n]\n' in out
 
 
-def test_what_is_not_there_leaves_an_empty_list(sampan):
+def test_a_missing_object_prints_an_empty_list(sampan):
     assert sampan("inspect nope") == (1, "[]\n", "Error: No such object: nope\n")
     assert sampan("inspect", "-f", "{{.Id}}", "nope").out == "\n"
 
@@ -35,12 +35,12 @@ def test_an_empty_name_is_refused_before_it_means_something_else(sampan, engine)
     assert engine.requests == []
 
 
-def test_an_unknown_kind_is_told_those_that_there_are(sampan):
+def test_an_unknown_type_lists_the_valid_types(sampan):
     outcome = sampan("inspect", "--type", "pod", "x")
     assert outcome.err.startswith('unknown type: "pod": must be one of "config", "container", ')
 
 
-def test_what_is_there_of_any_kind_is_printed_all_the_same(sampan):
+def test_existing_objects_of_any_type_are_still_printed(sampan):
     assert sampan("inspect -f {{.Name}} v") == (0, "v\n", "")
     assert sampan("inspect -f {{.Name}} c1 nope")[:2] == (1, "/c1\n")
 
@@ -58,11 +58,11 @@ def test_what_is_there_of_any_kind_is_printed_all_the_same(sampan):
         ("{{json .Config}}", '{"Entrypoint":null,"Labels":{},"Cmd":["x"]}'),
     ],
 )
-def test_templates_see_gos_types(sampan, text, expected):
+def test_templates_see_go_types(sampan, text, expected):
     assert sampan("inspect", "-f", text, "c1").out == expected + "\n"
 
 
-def test_the_config_of_an_image_is_what_it_sets(sampan, engine):
+def test_the_image_config_shows_only_fields_that_are_set(sampan, engine):
     config = {"Hostname": "", "Cmd": ["sh"], "Env": ["A=1"], "User": "", "Volumes": None}
     engine.on("GET", "/images/i/json", {"Id": "x", "RootFS": {}, "Config": config})
     text = "{{json .Config}} {{.Config.User}} {{.Config.Volumes}} {{.Config.Hostname}}"

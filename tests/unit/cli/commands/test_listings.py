@@ -54,7 +54,7 @@ def test_ps_formats(sampan, engine):
 
 
 @pytest.mark.parametrize("expected", [[CONTAINER], []])
-def test_ps_template_errors_are_dockers(sampan, engine, expected):
+def test_ps_template_errors_match_docker(sampan, engine, expected):
     engine.on("GET", "/containers/json", expected)
     said = sampan.refusal("ps", "--format", "{{.NoSuch}}")
     assert said == (

@@ -54,14 +54,16 @@ def test_a_failed_start_has_the_shells_status(sampan, answering, message, status
     assert f"sampan: Error response from daemon: {message}\n\nRun 'sampan" in outcome.err
 
 
-def test_an_engine_that_breaks_off_is_an_error(sampan, answering):
+def test_an_interrupted_engine_stream_is_an_error(sampan, answering):
     answering(news(**MADE) + news(Started=True) + encode_frame(1, b"half"))
     outcome = sampan("run", "--sig-proxy=false", "busybox", "x")
     assert (outcome.status, outcome.out) == (125, "half")
     assert "the daemon closed the connection" in outcome.err
 
 
-def test_a_missing_image_is_pulled_and_a_detached_run_ends_at_once(sampan, engine, answering):
+def test_a_missing_image_is_pulled_and_a_detached_run_returns_immediately(
+    sampan, engine, answering
+):
     engine.on("POST", "/sampan/run", MISSING, 404, headers=SERVER)
     answering(news(Id=ID, Warnings=None) + news(Started=True))
     engine.on("POST", "/images/create", {"status": "Pulling from library/busybox", "id": "latest"})
@@ -70,20 +72,20 @@ def test_a_missing_image_is_pulled_and_a_detached_run_ends_at_once(sampan, engin
     assert engine.requests[-1].query == {"detach": "1"}
 
 
-def test_what_the_engine_refuses_is_not_asked_again(sampan, engine):
+def test_a_request_that_the_engine_refuses_is_not_retried(sampan, engine):
     engine.on("POST", "/sampan/run", {"message": "no"}, 409, headers=SERVER)
     assert sampan("run", "busybox").status == 125
     assert engine.paths() == ["POST /sampan/run"]
 
 
-def test_a_proxy_that_does_not_let_it_through_gets_the_steps(sampan, engine):
+def test_run_falls_back_to_separate_requests_if_a_proxy_blocks_the_route(sampan, engine):
     engine.on("POST", "/sampan/run", b"forbidden", 403)
     startable(engine)
     assert sampan("run", "-d", "busybox").out == ID + "\n"
     assert engine.paths()[:2] == ["POST /sampan/run", "POST /containers/create"]
 
 
-def test_a_cidfile_is_there_before_the_start(sampan, engine, answering, tmp_path):
+def test_a_cidfile_exists_before_the_start(sampan, engine, answering, tmp_path):
     answering()
     startable(engine)
     assert sampan("run", "-d", "--cidfile", str(tmp_path / "cid"), "busybox").status == 0

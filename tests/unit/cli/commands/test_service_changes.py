@@ -58,7 +58,7 @@ def test_a_log_option_keeps_the_driver_and_its_other_options(create, update):
         ("--ulimit nofile=9", "--ulimit-rm nofile=9", "Ulimits"),
     ],
 )
-def test_dockers_forms_of_removal_remove(create, update, first, then, member):
+def test_docker_removal_syntax_is_supported(create, update, first, then, member):
     spec = update(then, TaskTemplate=create(first)["TaskTemplate"])
     assert not spec["TaskTemplate"]["ContainerSpec"][member]
 
@@ -101,7 +101,7 @@ def test_hosts_keep_their_order_and_are_removed_by_name(update, flags, hosts):
     assert spec["TaskTemplate"]["ContainerSpec"]["Hosts"] == hosts
 
 
-def test_the_last_variable_and_ulimit_of_a_name_count(create):
+def test_the_last_environment_variable_and_ulimit_of_a_name_win(create):
     spec = create("-e A=1 -e A=2 --ulimit nofile=9 --ulimit nofile=5")
     container = spec["TaskTemplate"]["ContainerSpec"]
     assert container["Env"] == ["A=2"]

@@ -3,7 +3,7 @@
 import pytest
 
 
-def test_what_docker_does_not_have_becomes_labels(create, update):
+def test_sampan_specific_flags_become_labels(create, update):
     made = create("--schedule @daily --schedule-timezone Europe/Berlin")
     assert made["Mode"] == {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}}
     assert made["Labels"] == {
@@ -14,7 +14,7 @@ def test_what_docker_does_not_have_becomes_labels(create, update):
     assert update("--schedule ''", Labels=made["Labels"] | other)["Labels"] == other
 
 
-def test_ports_that_show_their_clients(create, update):
+def test_ports_that_preserve_client_addresses(create, update):
     made = create("-p published=8080,target=80,source=keep -p 53:53/udp")
     assert made["Labels"] == {"org.sampan.keep-source": "80/tcp"}
     assert all("Source" not in port for port in made["EndpointSpec"]["Ports"])
@@ -22,7 +22,7 @@ def test_ports_that_show_their_clients(create, update):
     assert update("--publish-rm 80", **held)["Labels"] == {}
 
 
-def test_ports_that_tell_their_clients_by_the_proxy_protocol(create):
+def test_ports_that_send_client_addresses_by_proxy_protocol(create):
     made = create("-p published=8080,target=80,proxy-protocol=v2 -p target=25,proxy-protocol=v1")
     labels = {f"org.sampan.proxy-protocol.v{n}": port for n, port in ((1, "25/tcp"), (2, "80/tcp"))}
     assert made["Labels"] == labels
@@ -38,11 +38,11 @@ def test_ports_that_tell_their_clients_by_the_proxy_protocol(create):
         ("target=53,protocol=udp,proxy-protocol=v2", "mode=ingress and tcp"),
     ],
 )
-def test_ports_that_cannot_show_their_clients(sampan, registry, port, why):
+def test_ports_that_cannot_preserve_client_addresses(sampan, registry, port, why):
     assert why in sampan("service", "create", "-p", port, "nginx").err
 
 
-def test_the_last_aim_of_scaling_takes_the_others_along(create, update):
+def test_removing_the_last_autoscaling_target_removes_all_scaling_labels(create, update):
     labels = create("--replicas-max 9 --scale-cpu 70% --scale-requests 50")["Labels"]
     assert labels["org.sampan.scale.requests"] == "50"
     assert len(update("--scale-cpu ''", Labels=labels)["Labels"]) == 2

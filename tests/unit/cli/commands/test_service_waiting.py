@@ -18,7 +18,7 @@ def _quickly(engine, registry, monkeypatch):
     monkeypatch.setattr(convergence.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
 
-def test_waiting_shows_how_far_the_service_is(sampan, engine):
+def test_waiting_shows_the_service_progress(sampan, engine):
     engine.on("GET", f"/services/{SERVICE['ID']}", SERVICE)
     starting = TASK | {"Status": {"State": "starting"}}
     engine.on("GET", "/tasks", [starting])

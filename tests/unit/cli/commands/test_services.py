@@ -61,7 +61,7 @@ def test_service_create_knows_its_flags(engine, create):
     ]
 
 
-def test_a_secret_that_isnt_there_is_named(sampan, engine, registry):
+def test_a_missing_secret_is_reported(sampan, engine, registry):
     engine.on("GET", "/secrets", [])
     assert sampan.refusal("service create -d --secret s1 nginx") == "secret not found: s1\n"
 
@@ -120,7 +120,7 @@ def test_ports_next_to_each_other_are_joined():
     assert format_ports({"Endpoint": {"Ports": ports}}) == "*:80-81->80-81/tcp, *:90->90/tcp"
 
 
-def test_replicas_of_jobs_say_how_many_are_through():
+def test_job_replicas_show_the_completed_count():
     job = {
         "Spec": {"Mode": {"ReplicatedJob": {"TotalCompletions": 5}}, "TaskTemplate": {}},
         "ServiceStatus": {"RunningTasks": 1, "DesiredTasks": 1, "CompletedTasks": 2},

@@ -34,19 +34,19 @@ def ran(monkeypatch):
     return commands
 
 
-def test_its_defaults_are_the_daemons():
+def test_setup_defaults_match_the_daemon():
     assert str(DEFAULT_DATA_ROOT) == command.DEFAULT_DATA_ROOT
     assert derive_instance(DaemonConfig()).bridge == command.DEFAULT_BRIDGE
 
 
-def test_a_machine_that_has_everything(machine, sampan):
+def test_a_host_that_meets_all_requirements(machine, sampan):
     machine.append([FINE, GIT])
     status, out, _ = sampan("setup")
     assert (status, "An engine runs here." in out) == (0, True)
     assert "optional packages:\n  apt-get install -y --no-install-recommends git\n" in out
 
 
-def test_a_machine_that_lacks_something(machine, sampan):
+def test_a_host_with_a_missing_requirement(machine, sampan):
     machine.append([FINE, RUNTIME, VETH])
     status, out, _ = sampan("setup")
     assert (status, "No engine runs here. These checks failed: crun, veth." in out) == (1, True)
@@ -64,7 +64,7 @@ def test_json_has_one_object_a_line(machine, sampan):
 @pytest.mark.parametrize(
     ("answer", "packages"), [(b"y\n", ["crun"]), (b"\n", []), (b"", ["crun", "git"])]
 )
-def test_installing_asks_and_looks_again(machine, ran, sampan, answer, packages):
+def test_installing_prompts_and_checks_again(machine, ran, sampan, answer, packages):
     flags = "" if answer else "--all -y"
     machine += [[RUNTIME, GIT], [FINE]]
     status, out, _ = sampan(f"setup --install {flags}", stdin=answer)

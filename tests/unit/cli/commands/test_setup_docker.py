@@ -11,7 +11,7 @@ from sampan.client.transport import EngineAddress
 from sampan.takeover.journal import JournalFile, TakeOverStage
 
 
-def test_dockers_socket_is_known_by_its_other_name(tmp_path):
+def test_the_docker_socket_is_recognized_by_its_alternative_path(tmp_path):
     """/var/run is a link to /run; and Docker's socket may be a link to ours."""
     (tmp_path / "run").mkdir()
     (tmp_path / "var").symlink_to("run")
@@ -27,7 +27,7 @@ def test_dockers_socket_is_known_by_its_other_name(tmp_path):
     assert setup_docker._make_clients(context, flags("run/docker.sock"))
 
 
-def test_a_way_back_that_has_begun_is_ended_first(monkeypatch, tmp_path):
+def test_an_unfinished_migration_back_to_docker_must_complete_first(monkeypatch, tmp_path):
     journal = JournalFile(tmp_path)
     journal.data.stage = TakeOverStage.RETURNING
     journal.save()

@@ -24,7 +24,7 @@ def stack(engine, write):
     write("tok", "token")
 
 
-def test_stack_deploy_makes_what_isnt_there(sampan, engine, registry, stack):
+def test_stack_deploy_creates_missing_objects(sampan, engine, registry, stack):
     for kind in ("networks", "services"):
         engine.on("GET", f"/{kind}", [])
     engine.on("POST", "/networks/create", {"Id": "net"}, 201)
@@ -67,7 +67,7 @@ def test_stack_ls_counts_services(sampan, engine):
     assert sampan("stack", "ls", "--format", "json").out == '{"Name":"st","Services":"2"}\n'
 
 
-def test_stack_deploy_foresees_and_changes_nothing(sampan, engine, registry, stack):
+def test_stack_deploy_dry_run_previews_and_changes_nothing(sampan, engine, registry, stack):
     engine.on("GET", "/networks", [{"Id": "n", "Name": "st_default", "Scope": "swarm"}])
     held = SERVICE["Spec"] | {"Name": "st_gone", "Labels": LABELS}
     engine.on("GET", "/services", [SERVICE | {"Spec": held}])
@@ -99,7 +99,7 @@ def test_a_later_file_takes_a_published_port_over(sampan, write):
         ("{path: a.env, format: .env}", False),
     ],
 )
-def test_variables_that_docker_reads_differently_are_named(sampan, write, entry, is_warned):
+def test_variables_that_docker_reads_differently_are_reported(sampan, write, entry, is_warned):
     write("a.env", "PLAIN=x\nCUT=hush #1\nQUOTED='hush'\nOWN='x'\n")
     write("a.yml", f"services:\n  web: {{image: nginx, environment: [OWN=y], env_file: [{entry}]}}")
     said = sampan("stack", "config", "-c", "a.yml").err

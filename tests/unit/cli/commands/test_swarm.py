@@ -25,7 +25,7 @@ def test_node_promote_posts_the_role_once(sampan, engine):
     assert sampan("node", "demote", "host1").out == "Node host1 is already a worker.\n"
 
 
-def test_swarm_init_says_how_to_join(sampan, engine):
+def test_swarm_init_prints_the_join_command(sampan, engine):
     engine.on("POST", "/swarm/init", "n1")
     engine.on("GET", "/nodes/n1", NODE)
     engine.on("GET", "/swarm", {"JoinTokens": {"Worker": "SWMTKN-w", "Manager": "SWMTKN-m"}})

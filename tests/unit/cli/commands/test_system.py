@@ -1,7 +1,7 @@
 import json
 
 
-def test_prune_asks_and_takes_no_for_an_answer(sampan, engine):
+def test_prune_prompts_and_can_be_declined(sampan, engine):
     engine.on("POST", "/containers/prune", {"ContainersDeleted": ["a"], "SpaceReclaimed": 1500})
     asked = sampan("container prune", stdin=b"n\n").out
     assert asked.startswith("WARNING! This will remove all stopped containers.\n")
@@ -10,7 +10,7 @@ def test_prune_asks_and_takes_no_for_an_answer(sampan, engine):
     assert out.endswith("Deleted Containers:\na\n\nTotal reclaimed space: 1.5kB\n")
 
 
-def test_image_prune_says_which_images(sampan, engine):
+def test_image_prune_states_which_images_it_removes(sampan, engine):
     deleted = [{"Untagged": "a:1"}, {"Deleted": "sha256:1"}]
     engine.on("POST", "/images/prune", {"ImagesDeleted": deleted, "SpaceReclaimed": 0})
     out = sampan("image prune -af").out
@@ -62,7 +62,7 @@ def test_version_templates(sampan, engine):
     assert "\nServer:\n" in sampan("version").out
 
 
-def test_info_prints_what_is_there(sampan, engine):
+def test_info_prints_the_available_fields(sampan, engine):
     info = {
         "Containers": 3, "Images": 2, "Driver": "overlay", "DriverStatus": [["a", "b"]],
         "Swarm": {"LocalNodeState": "inactive"}, "NCPU": 2, "MemTotal": 1 << 30,
@@ -118,7 +118,7 @@ def test_stats_without_a_stream(sampan, engine):
     assert outcome.out == "web 40.00% 2KiB / 1MiB 0.20% 1.5kB / 2B 0B / 0B 4\n"
 
 
-def test_stats_of_nothing(sampan, engine):
+def test_stats_without_containers(sampan, engine):
     engine.on("GET", "/containers/no/stats", {"message": "No such container: no"}, 404)
     assert sampan("stats", "--no-stream", "no").status == 1
 

@@ -34,7 +34,7 @@ def body(line="", **proxies):
         ),
     ],
 )
-def test_flags_become_the_members_that_docker_sends(line, members):
+def test_flags_become_the_fields_that_docker_sends(line, members):
     made = body(line)
     assert {name: (made | made["HostConfig"])[name] for name in members} == members
 
@@ -115,7 +115,7 @@ def test_binds_and_mounts(tmp_path, write):
     assert config["Mounts"] == [plain | {"BindOptions": {"NonRecursive": True}}]
 
 
-def test_environment_from_files_flags_and_our_own(write, monkeypatch):
+def test_environment_from_files_flags_and_the_client_environment(write, monkeypatch):
     monkeypatch.setenv("PASSED", "two")
     monkeypatch.delenv("UNSET", raising=False)
     write("vars", "\ufeffFROM_FILE=one\nPASSED\nUNSET\n# note\n\n")
@@ -129,7 +129,7 @@ def test_labels_from_files_and_flags(write):
     assert labels == {"a": "flag", "b": "1", "bare": ""}
 
 
-def test_networks_in_their_order_and_what_belongs_to_the_first():
+def test_networks_keep_their_order_and_endpoint_flags_apply_to_the_first():
     networks = "--net n1 --network name=n2,alias=x,ip=1.2.3.4"
     made = body(f"{networks} --network-alias y --ip 4.3.2.1 --link a:b")
     endpoints = made["NetworkingConfig"]["EndpointsConfig"]
@@ -146,12 +146,12 @@ def test_seccomp_profiles_travel_with_the_request(write):
     assert options == ['seccomp={"defaultAction":"SCMP_ACT_ALLOW"}']
 
 
-def test_proxies_fill_what_is_not_set():
+def test_proxy_settings_fill_unset_environment_variables():
     made = body("-e HTTP_PROXY=mine", HTTP_PROXY="x", NO_PROXY="y")
     assert made["Env"] == ["HTTP_PROXY=mine", "NO_PROXY=y"]
 
 
-def test_half_a_login_in_a_label_file_is_refused(write):
+def test_an_incomplete_basic_auth_label_in_a_label_file_is_refused(write):
     write("labels", "org.sampan.domain=example.com\norg.sampan.domain.login\n")
     with pytest.raises(InvalidArgument, match="line 2 protects nothing"):
         body("--label-file labels")

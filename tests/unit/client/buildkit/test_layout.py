@@ -38,7 +38,7 @@ def take(root, *sent):
     asyncio.run(LayoutStores({EXPORT_STORE: str(root)}).receive_blob(Sent(*sent)))
 
 
-def test_a_blob_comes_in_pieces_and_once(tmp_path):
+def test_a_blob_is_transferred_in_chunks_and_only_once(tmp_path):
     take(tmp_path, DIGEST, DATA[:3], DATA[3:])
     assert (tmp_path / "blobs/sha256" / DIGEST[7:]).read_bytes() == DATA
     with pytest.raises(AlreadyExists):
@@ -46,13 +46,13 @@ def test_a_blob_comes_in_pieces_and_once(tmp_path):
 
 
 @pytest.mark.parametrize(("name", "error"), [(DIGEST, DataLoss), ("sha256:../../x", SampanError)])
-def test_what_isnt_what_it_says_leaves_nothing(name, error, tmp_path):
+def test_a_blob_that_fails_verification_leaves_nothing(name, error, tmp_path):
     with pytest.raises(error):
         take(tmp_path, name, b"other")
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
 
 
-def test_names_move_and_other_images_stay(tmp_path):
+def test_tags_move_and_other_images_are_retained(tmp_path):
     def put(digest, name):
         told = b64encode(json.dumps({**TOP, "digest": digest}).encode()).decode()
         write_index(str(tmp_path), {"containerimage.descriptor": told, "image.name": name})

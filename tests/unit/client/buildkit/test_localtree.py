@@ -22,28 +22,28 @@ def names(root, **options):
     return [entry.name for entry in LocalTree(str(root), **options).iter_entries()]
 
 
-def test_everything_sorted_with_folders_first(root):
+def test_everything_sorted_with_directories_first(root):
     listed = names(root)
     assert listed == sorted(listed, key=lambda name: name.split("/"))
     assert listed[:3] == ["a", "a/x.txt", "a/y.log"]
     assert len(listed) == 10
 
 
-def test_excluded_files_stay_and_some_come_back(root):
+def test_excluded_files_are_skipped_unless_included_again(root):
     listed = names(root, exclude=["**/*.log", "skip", "!skip/keep"])
     assert "a/y.log" not in listed
     assert "skip/drop" not in listed
     assert listed[listed.index("skip/keep") - 1] == "skip"
 
 
-def test_only_wanted_paths_and_the_folders_on_the_way(root):
+def test_only_requested_paths_and_their_parent_directories_are_sent(root):
     assert names(root, include=["b/c/z"]) == ["b", "b/c", "b/c/z"]
     assert names(root, include=["a/*.txt"]) == ["a", "a/x.txt"]
     assert names(root, include=["nothing"]) == []
     assert len(names(root, include=["."])) == 10
 
 
-def test_links_are_followed_but_not_out_of_the_directory(root):
+def test_symlinks_are_followed_but_not_out_of_the_directory(root):
     (root / "way").symlink_to("b")
     (root / "out").symlink_to("/etc")
     (root / "loop").symlink_to("loop")
@@ -52,14 +52,14 @@ def test_links_are_followed_but_not_out_of_the_directory(root):
     assert names(root, include=["loop"]) == ["loop"]
 
 
-def test_hard_links_name_the_first(root):
+def test_hard_links_refer_to_the_first_file(root):
     (root / "again").hardlink_to(root / "top")
     entries = {entry.name: entry for entry in LocalTree(str(root)).iter_entries()}
     assert entries["again"].kind is TarKind.REGULAR
     assert (entries["top"].kind, entries["top"].link) == (TarKind.HARD_LINK, "again")
 
 
-def test_sockets_stay_behind(root):
+def test_sockets_are_skipped(root):
     os.mknod(root / "s", stat.S_IFSOCK)
     assert "s" not in names(root)
 

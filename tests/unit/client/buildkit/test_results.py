@@ -34,7 +34,7 @@ def test_files_get_content_mode_and_time(tmp_path):
     assert (folder.st_mode & 0o7777, folder.st_mtime) == (0o700, 5)
 
 
-def test_a_link_is_never_followed(sink, tmp_path):
+def test_a_symlink_is_never_followed(sink, tmp_path):
     (tmp_path / "outside").mkdir()
     announce(sink, "way", kind=TarKind.SYMLINK, link=str(tmp_path / "outside"))
     with pytest.raises(OSError, match="way"):
@@ -42,7 +42,7 @@ def test_a_link_is_never_followed(sink, tmp_path):
     assert not list((tmp_path / "outside").iterdir())
 
 
-def test_a_link_that_was_there_is_replaced_by_a_file(sink, tmp_path):
+def test_an_existing_symlink_is_replaced_by_a_file(sink, tmp_path):
     victim = tmp_path / "victim"
     victim.write_text("untouched")
     (tmp_path / "out/f").symlink_to(victim)
@@ -54,17 +54,17 @@ def test_a_link_that_was_there_is_replaced_by_a_file(sink, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["../x", "a/../../x"])
-def test_names_that_climb_are_refused(name, sink):
+def test_path_traversal_is_refused(name, sink):
     with pytest.raises(SampanError):
         announce(sink, name, size_bytes=1)
 
 
-def test_content_that_nobody_asked_for(sink):
+def test_unrequested_content(sink):
     with pytest.raises(SampanError, match="not requested"):
         sink.write(3, b"x")
 
 
-def test_a_file_appears_when_it_is_whole(tmp_path):
+def test_a_file_appears_only_when_it_is_complete(tmp_path):
     target = tmp_path / "x.tar"
     broken = FileSink(str(target))
     broken.write(b"half")
@@ -78,7 +78,7 @@ def test_a_file_appears_when_it_is_whole(tmp_path):
     assert target.read_bytes() == b"all"
 
 
-def test_what_was_there_besides_goes_away(sink, tmp_path):
+def test_extraneous_existing_files_are_deleted(sink, tmp_path):
     out = tmp_path / "out"
     (tmp_path / "outside").mkdir()
     (out / "old/deep").mkdir(parents=True)
@@ -93,7 +93,7 @@ def test_what_was_there_besides_goes_away(sink, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["private", "link"])
-def test_a_file_that_is_written_anew_keeps_its_mode_and_its_link(tmp_path, name):
+def test_a_rewritten_file_keeps_its_mode_and_its_symlink(tmp_path, name):
     private = tmp_path / "private"
     private.write_text("a longer text")
     private.chmod(0o600)

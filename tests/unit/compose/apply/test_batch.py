@@ -22,7 +22,7 @@ def pairs():
     return pairs_of(project_of(service_of("web", depends_on={"db": STARTED}), service_of("db")))
 
 
-def test_new_containers_go_together_dependencies_first(pairs):
+def test_new_containers_are_batched_with_dependencies_first(pairs):
     actual = [(pair.create.name, pair.after) for pair in pairs]
     assert actual == [("p-db-1", frozenset()), ("p-web-1", {"p-db-1"})]
 
@@ -36,13 +36,13 @@ def test_new_containers_go_together_dependencies_first(pairs):
         {"secrets": (FileReference(source="token"),)},
     ],
 )
-def test_who_needs_something_in_between_goes_step_by_step(changes):
+def test_containers_that_need_intermediate_steps_are_not_batched(changes):
     secrets = {"token": FileObject(name="token", content="x")}
     project = project_of(service_of("db"), service_of("web", **changes), secrets=secrets)
     assert not pairs_of(project)
 
 
-def test_containers_that_are_there_or_arent_started_go_step_by_step():
+def test_existing_or_unstarted_containers_are_not_batched():
     project = project_of(service_of("web"))
     stopped = container_of(service_of("web"), state="exited", config_hash="other")
     assert not pairs_of(project, ObservedProject(containers=(stopped,)))
@@ -58,7 +58,7 @@ def made(name):
     return {"Name": name, "Id": f"id of {name}", "Warnings": ["careful"]}
 
 
-def test_progress_is_told_as_step_by_step(pairs):
+def test_batch_progress_matches_unbatched_progress(pairs):
     progress = Progress()
     containers = ProjectContainers(())
     names = ("p-db-1", "p-web-1")
@@ -69,7 +69,7 @@ def test_progress_is_told_as_step_by_step(pairs):
     assert containers.map_ids() == {"db": ["id of p-db-1"], "web": ["id of p-web-1"]}
 
 
-def test_a_failure_is_raised_after_all_has_ended(pairs):
+def test_a_failure_is_raised_after_the_batch_has_finished(pairs):
     progress = Progress()
     failure = {"Name": "p-db-1", "Error": {"Status": 409, "Message": "no"}}
     news = iter([made("p-db-1"), failure, made("p-web-1")])

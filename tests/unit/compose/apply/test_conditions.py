@@ -52,7 +52,7 @@ def test_verdicts(containers, condition, holds):
         (inspected("exited", code=4), COMPLETED, NotCompleted, "complete successfully: exit 4"),
     ],
 )
-def test_what_can_not_hold_any_more(containers, condition, failure, told):
+def test_conditions_that_can_no_longer_be_met(containers, condition, failure, told):
     with pytest.raises(failure, match=told):
         is_condition_met(DB, containers, condition)
 
@@ -96,12 +96,12 @@ def test_a_required_dependency_that_fails_is_a_failure(answers, told):
         Answers(*answers).wait(condition=HEALTHY)
 
 
-def test_one_that_is_not_required_only_warns():
+def test_a_failed_optional_dependency_only_warns():
     events = Answers(inspected("exited", code=1)).wait(condition=COMPLETED, required=False)
     assert events[-1].phase is StepPhase.WARNING
 
 
-def test_a_started_dependency_is_not_asked_about():
+def test_a_started_dependency_is_not_polled():
     assert Answers().wait(condition="service_started") == []
 
 
@@ -137,7 +137,9 @@ class Crashing(Answers):
         ("unhealthy", r"p-db-1 is unhealthy: it exited \(7\) and is restarting", ["Error"]),
     ],
 )
-def test_one_that_keeps_exiting_ends_the_wait_with_its_last_lines(monkeypatch, health, told, words):
+def test_a_crash_looping_dependency_fails_the_wait_with_its_last_log_lines(
+    monkeypatch, health, told, words
+):
     api = Crashing(health)
     monkeypatch.setattr("time.sleep", lambda _: None)
     monkeypatch.setattr("time.monotonic", lambda: api.clock)

@@ -8,7 +8,7 @@ from sampan.compose.apply.injection import pack_file
 from sampan.compose.model.attributes import FileReference
 
 
-def test_files_are_of_today():
+def test_injected_files_get_the_current_time():
     archive = pack_file("/usr/share/page", b"text", FileReference(source="page"))
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         members = tar.getmembers()

@@ -6,13 +6,13 @@ from sampan.compose.apply.logs import LogPrinter, read_lines
 from sampan.wire.stdcopy import encode_frame
 
 
-def test_lines_of_both_streams_are_put_together_apart():
+def test_lines_are_assembled_separately_for_each_stream():
     data = encode_frame(1, b"one\ntw") + encode_frame(2, b"err") + encode_frame(1, b"o\n")
     chunks = [data[:5], data[5:]]
     assert list(read_lines(chunks, framed=True)) == ["one", "two", "err"]
 
 
-def test_a_terminal_has_no_frames_and_ends_lines_its_own_way():
+def test_terminal_output_is_unframed_and_has_crlf_line_endings():
     assert list(read_lines([b"a\r\nb", b"c"], framed=False)) == ["a", "bc"]
 
 

@@ -8,7 +8,7 @@ import pytest
 from sampan.compose.apply.parallel import ParallelStep, gather, run_steps
 
 
-def test_a_step_begins_when_those_before_it_have_ended():
+def test_a_step_starts_when_its_predecessors_have_finished():
     done = []
     steps = [
         ParallelStep("c", lambda: done.append("c"), frozenset({"a", "b"})),
@@ -23,7 +23,7 @@ def test_independent_steps_run_at_the_same_time():
     assert sorted(gather([Barrier(2, timeout=60).wait] * 2)) == [0, 1]
 
 
-def test_the_limit_holds():
+def test_the_concurrency_limit_is_enforced():
     places = Semaphore(2)
     both = Barrier(2, timeout=60)
 

@@ -38,7 +38,7 @@ def test_a_service_that_was_changed_again_does_not_follow_its_migration():
     ("restarts", "is_running", "is_by_client"),
     [(1, False, False), (0, False, True), (1, True, True)],
 )
-def test_a_restart_by_policy_before_the_stop_is_no_other_command(
+def test_a_policy_restart_before_the_stop_is_not_treated_as_another_command(
     restarts, is_running, is_by_client
 ):
     inspected = {"State": {"StartedAt": "earlier"}}
@@ -55,7 +55,7 @@ def test_a_restart_by_policy_before_the_stop_is_no_other_command(
     assert rollback._was_restarted(*rollback.replaced) == is_by_client
 
 
-def test_a_pruned_migration_is_refused_with_the_way_on():
+def test_a_pruned_migration_is_refused_with_the_next_step():
     api = SimpleNamespace(
         list_changes=lambda _: [make_change(1, "migrate", "web")],
         list_containers=lambda *_, **__: [{"Id": "web", "Labels": make_labels("web")}],

@@ -80,7 +80,7 @@ def test_labels_are_those_of_docker_compose():
         ("ulimits: {as: {soft: 1, hard: 2}}", "Ulimits", [{"Name": "as", "Soft": 1, "Hard": 2}]),
     ],
 )
-def test_keys_become_members(keys, member, value):
+def test_compose_keys_become_api_fields(keys, member, value):
     body = body_of(keys)
     assert (body | body["HostConfig"])[member] == value
 
@@ -111,7 +111,7 @@ def test_the_long_mount_form(kind, keys, source, options):
     assert mount[f"{kind.title()}Options"] == options
 
 
-def test_anonymous_volumes_come_along():
+def test_anonymous_volumes_are_carried_over():
     old = [
         {"Type": "volume", "Source": name, "Target": f"/{name}"} for name in ("img", "anon", "gone")
     ]
@@ -166,7 +166,7 @@ def test_devices_are_paths_or_requests():
 @pytest.mark.parametrize(
     "keys", ["provider: {type: x}", "pre_start: [{per_replica: true}]", "use_api_socket: true"]
 )
-def test_what_can_not_be_honoured_is_refused_by_name(keys):
+def test_unsupported_keys_are_refused_by_name(keys):
     key = keys.partition(":")[0]
     with pytest.raises(UnsupportedServiceKey, match=rf'service "web": {key}\S* is not supported'):
         body_of(keys)

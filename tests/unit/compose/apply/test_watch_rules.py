@@ -48,11 +48,11 @@ def test_sync_and_exec_runs_a_command_once():
     assert (reaction.execs, len(reaction.sync)) == ([hook], 2)
 
 
-def test_rebuild_is_seen_beside_other_rules():
+def test_rebuild_triggers_alongside_other_rules():
     assert react(list_for({"action": "rebuild"}, {"action": "sync"}), "src/x").rebuild
 
 
-def test_what_can_not_be_watched_is_refused():
+def test_invalid_watch_rules_are_refused():
     with pytest.raises(InvalidArgument, match="none of the selected"):
         list_for()
     with pytest.raises(InvalidArgument, match="paint"):

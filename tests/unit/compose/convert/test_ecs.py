@@ -26,7 +26,7 @@ def convert_single(convert, keys):
     return task["containerDefinitions"][0], report
 
 
-def test_every_handled_and_explained_key_is_a_key():
+def test_every_handled_and_explained_key_is_a_compose_key():
     assert set(ComposeService.__fields__) >= HANDLED_KEYS | set(DROP_REASONS)
     assert not HANDLED_KEYS & set(DROP_REASONS)
 
@@ -69,7 +69,7 @@ def test_ports_keep_their_numbers(convert):
     assert keys_of(report) == {("web", "ports.9.host_ip"), ("web", "ports.1")}
 
 
-def test_names_that_ecs_does_not_take_stay_apart(convert):
+def test_names_that_are_invalid_in_ecs_remain_distinct(convert):
     task, report = convert(
         "services: {a.b: {image: a}, a-b: {image: a}, web: {image: a, depends_on: [a.b]}}"
     )
@@ -102,12 +102,12 @@ def test_linux_parameters(convert):
     assert not report.is_lossy
 
 
-def test_an_anonymous_volume_is_named_after_its_place(convert):
+def test_an_anonymous_volume_is_named_after_its_target_path(convert):
     web, report = convert_single(convert, "volumes: [/anonymous]")
     assert (web["mountPoints"][0]["sourceVolume"], report.is_lossy) == ("web-anonymous", False)
 
 
-def test_secrets_come_as_variables_and_are_reported(convert):
+def test_secrets_become_environment_variables_and_are_reported(convert):
     task, report = convert(
         "services: {web: {image: a, secrets: [db-password]}}\n"
         "secrets: {db-password: {external: true, name: prod/db}}"

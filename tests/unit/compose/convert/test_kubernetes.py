@@ -40,12 +40,12 @@ def keys_of(report, kind="dropped"):
     return {(entry.service, entry.key) for entry in report.entries if entry.kind == kind}
 
 
-def test_every_handled_and_explained_key_is_a_key():
+def test_every_handled_and_explained_key_is_a_compose_key():
     assert set(ComposeService.__fields__) >= HANDLED_KEYS | set(DROP_REASONS)
     assert not HANDLED_KEYS & set(DROP_REASONS)
 
 
-def test_words_keep_what_kubernetes_would_expand(convert):
+def test_arguments_are_escaped_against_kubernetes_expansion(convert):
     keys = 'entrypoint: ["/e", "$$$$"], command: [echo, "$$(A)", "$$B"], environment: {C: "$$(A)"}'
     _, container, report = convert_single(convert, keys)
     assert container["command"] == ["/e", "$$$$"]
@@ -55,7 +55,7 @@ def test_words_keep_what_kubernetes_would_expand(convert):
     assert escape_dollars("$HOME") == "$HOME"
 
 
-def test_env_files_become_a_config_map_below_the_own_variables(convert, tmp_path):
+def test_env_files_become_a_config_map_that_explicit_environment_overrides(convert, tmp_path):
     (tmp_path / "a.env").write_text("A=1\nB=2\n")
     manifests, _ = convert("services: {web: {image: a, env_file: a.env, environment: {B: own}}}")
     assert manifests["ConfigMap", "web-env"]["data"] == {"A": "1"}
@@ -64,7 +64,7 @@ def test_env_files_become_a_config_map_below_the_own_variables(convert, tmp_path
     assert container["env"] == [{"name": "B", "value": "own"}]
 
 
-def test_ports_inside_and_outside_are_two_services(convert):
+def test_internal_and_published_ports_become_two_services(convert):
     manifests, report = convert(
         'services: {web: {image: a, expose: ["9"], ports: ["8000:80/udp"]}}'
     )
@@ -87,13 +87,13 @@ def test_node_ports_keep_the_number_where_clusters_allow_it(convert):
     assert keys_of(report, "changed") == {("web", "ports.443.published")}
 
 
-def test_a_port_for_this_machine_only_is_never_published(convert):
+def test_a_loopback_port_is_never_published(convert):
     manifests, report = convert('services: {web: {image: a, ports: ["127.0.0.1:80:80"]}}')
     assert ("Service", "web-published") not in manifests
     assert keys_of(report) == {("web", "ports.80.host_ip")}
 
 
-def test_a_volume_is_a_folder_of_its_claim_that_its_user_may_write_to(convert):
+def test_a_volume_is_a_directory_of_its_claim_that_its_user_may_write_to(convert):
     """A new file system has a `lost+found`, which databases refuse, and is root's."""
     text = """
 services: {db: {image: a, user: "999", volumes: [vol:/d, theirs:/e, {type: volume, source: vol,
@@ -142,7 +142,7 @@ def test_secrets_and_configs_are_mounted_as_files(convert, tmp_path):
     assert not report.is_lossy
 
 
-def test_a_secret_without_content_is_asked_for(convert):
+def test_a_secret_without_content_must_be_provided_by_the_user(convert):
     manifests, report = convert(
         "services: {web: {image: a, secrets: [s, e]}}\n"
         "secrets: {s: {file: ./none}, e: {external: true, name: Their_Own}}"
@@ -152,7 +152,7 @@ def test_a_secret_without_content_is_asked_for(convert):
     assert any("their-own must exist" in line for line in report.format_lines())
 
 
-def test_a_file_of_the_project_goes_along_and_other_paths_stay(convert, tmp_path):
+def test_a_project_file_is_embedded_and_other_paths_remain_host_paths(convert, tmp_path):
     (tmp_path / "init.sql").write_text("select 1;")
     manifests, report = convert(
         'services: {db: {image: a, volumes: ["./init.sql:/i.sql:ro", "/etc/hostname:/h:ro"]}}'
@@ -195,7 +195,7 @@ def test_updates(convert):
     assert every == {"maxSurge": 0, "maxUnavailable": "100%"}
 
 
-def test_what_ends_is_a_job(convert):
+def test_a_run_to_completion_service_becomes_a_job(convert):
     manifests, report = convert(
         "services:\n"
         "  once: {image: a, restart: 'no'}\n"
@@ -265,7 +265,7 @@ def test_placement(convert):
     assert keys_of(report) == {("web", "deploy.placement.constraints")}
 
 
-def test_names_become_dns_labels_and_stay_apart(convert):
+def test_names_become_dns_labels_and_remain_distinct(convert):
     manifests, report = convert("services: {My_App: {image: a}, my.app: {image: a}}")
     assert {name for kind, name in manifests if kind == "Deployment"} == {"my-app", "my-app-2"}
     assert len(keys_of(report, "changed")) == 2
@@ -288,7 +288,7 @@ def test_aliases_are_services_too(convert):
     assert keys_of(report) == dropped
 
 
-def test_labels_that_are_no_keys_are_reported(convert):
+def test_labels_with_invalid_keys_are_reported(convert):
     assert keys_of(convert_single(convert, "labels: {a.b/c: d, 'no key': x}")[2]) == {
         ("web", "labels.no key")
     }

@@ -43,18 +43,18 @@ def test_grammar(text, expected):
         ("A=${B:?needed}\n", "required variable B is missing a value: needed"),
     ],
 )
-def test_faults_name_the_line(text, message):
+def test_errors_include_the_line(text, message):
     with pytest.raises(InvalidArgument) as caught:
         read(text)
     assert message in caught.value.message
 
 
-def test_raw_form_takes_everything_as_it_stands():
+def test_the_raw_format_keeps_values_verbatim():
     text = '# c\nA="$B" # x\nOUT\n\n  C=1 \n'
     assert read(text, "raw") == {"A": '"$B" # x', "OUT": "outside", "C": "1 "}
 
 
-def test_unknown_forms_are_refused():
+def test_unknown_formats_are_refused():
     with pytest.raises(Exception, match='unsupported env_file format "toml"'):
         read("A=1", "toml")
 

@@ -60,7 +60,7 @@ FAULTS = [  # a file, the line of its fault, and part of the message
 
 
 @pytest.mark.parametrize(("text", "line", "message"), FAULTS)
-def test_faults_say_where_they_are(load, text, line, message):
+def test_errors_include_their_location(load, text, line, message):
     with pytest.raises(ComposeError) as caught:
         load(text)
     assert message in caught.value.message
@@ -69,14 +69,14 @@ def test_faults_say_where_they_are(load, text, line, message):
     assert str(load.folder) in caught.value.message
 
 
-def test_a_fault_of_the_second_file_names_the_second_file(load):
+def test_an_error_in_the_second_file_names_the_second_file(load):
     files = {"compose.override.yaml": "services:\n\n  web: {ports: 80}\n"}
     with pytest.raises(ComposeError) as caught:
         load("services: {web: {image: a, ports: ['80']}}\n", files=files)
     assert caught.value.file.endswith("compose.override.yaml")
 
 
-def test_circular_extends_are_told_step_by_step(load):
+def test_circular_extends_are_reported_with_the_whole_chain(load):
     with pytest.raises(ComposeError) as caught:
         load("services:\n  a: {extends: b}\n  b: {extends: a}\n")
     file = load.folder / "compose.yaml"
@@ -90,7 +90,7 @@ def test_circular_extends_are_told_step_by_step(load):
         ("services: {web: {image: b}}", r"services\.web conflicts with imported resource"),
     ],
 )
-def test_includes_that_do_not_fit_are_refused(load, other, fault):
+def test_invalid_includes_are_refused(load, other, fault):
     with pytest.raises(ComposeError, match=fault):
         load("include: [other.yaml]\nservices: {web: {image: a}}", files={"other.yaml": other})
 
@@ -117,7 +117,7 @@ def test_variables_that_are_not_set_are_warned_of_once(load):
     )
 
 
-def test_a_fault_hints_at_unset_variables_and_hundreds_do_not_bury_it(load):
+def test_an_error_hints_at_unset_variables_and_hundreds_do_not_bury_it(load):
     image = "".join(f"$V{number}" for number in range(100))
     with pytest.raises(ComposeError) as caught:
         load(f"services: {{web: {{image: x{image}, tty: $V0}}}}")
@@ -125,7 +125,7 @@ def test_a_fault_hints_at_unset_variables_and_hundreds_do_not_bury_it(load):
     assert caught.value.hint.endswith("\n... and 95 more warnings")
 
 
-def test_profiles_and_named_services_choose(load):
+def test_profiles_and_service_names_select_services(load):
     text = """
 services:
   web: {image: a, depends_on: [db]}
@@ -145,7 +145,7 @@ volumes: {data: , more: }
         load(text, services=["nobody"])
 
 
-def test_secrets_and_configs_carry_the_content_of_variables(load):
+def test_secrets_and_configs_get_their_content_from_environment_variables(load):
     text = """
 services: {web: {image: a, secrets: [s], configs: [c]}}
 secrets: {s: {environment: S}}
@@ -214,7 +214,7 @@ def test_records_have_every_key_of_the_schema(rule, record):
     assert missing <= ({"extends"} if record is model.ComposeService else set())
 
 
-def test_a_folder_behind_a_link_names_the_project_as_the_link_does(tmp_path, monkeypatch):
+def test_a_symlinked_directory_names_the_project_after_the_symlink(tmp_path, monkeypatch):
     (tmp_path / "2").mkdir()
     (tmp_path / "2/compose.yaml").write_text("services: {a: {image: x, volumes: [./data:/data]}}")
     (tmp_path / "current").symlink_to("2")
@@ -225,7 +225,7 @@ def test_a_folder_behind_a_link_names_the_project_as_the_link_does(tmp_path, mon
     assert project.services["a"].volumes[0].source == str(tmp_path / "current" / "data")
 
 
-def test_a_secret_of_an_included_file_has_the_value_of_a_variable_there(load):
+def test_a_secret_of_an_included_file_uses_the_environment_of_that_file(load):
     files = {"sub/compose.yaml": "secrets: {inner: {environment: WORD}}", "sub/.env": "WORD=hush"}
     text = "include: [sub/compose.yaml]\nservices: {a: {image: x, secrets: [inner]}}"
     project = load(text, files=files)
@@ -267,6 +267,6 @@ volumes: {vol: {}}
         ("umask: 777", "", "invalid umask"),
     ],
 )
-def test_faults_of_jobs_and_hooks_are_refused(load, service, job, fault):
+def test_invalid_jobs_and_hooks_are_refused(load, service, job, fault):
     with pytest.raises(ComposeError, match=fault):
         load(f"services: {{a: {{image: a, {service}}}}}\njobs: {{{job}}}")

@@ -42,6 +42,6 @@ def test_a_single_address_pool_merges_by_subnet():
     ("base", "over"),
     [({"deploy": {"mode": "x"}}, {"deploy": "y"}), ({"cap_add": []}, {"cap_add": "A"})],
 )
-def test_kinds_that_do_not_fit_are_refused(base, over):
+def test_mismatched_types_are_refused(base, over):
     with pytest.raises(BadKey, match=r"cannot override services\.web"):
         merged(base, over)

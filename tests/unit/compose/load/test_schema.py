@@ -45,7 +45,7 @@ def verdict(tree, schema=COMPOSE_SCHEMA):
 
 @settings(max_examples=300)
 @given(st.sampled_from([path for path in places(GOOD) if path]), VALUES, st.booleans())
-def test_verdicts_are_those_of_a_full_validator(path, value, add):
+def test_results_match_a_full_validator(path, value, add):
     tree = copy.deepcopy(GOOD)
     place = reduce(getitem, path[:-1], tree)
     if add and isinstance(place, dict):
@@ -61,7 +61,7 @@ def test_equal_items_are_duplicates_but_not_those_with_swapped_values():
     assert not verdict({"services": {"web": {"volumes": mounts * 2}}})
 
 
-def test_the_most_specific_fault_is_told():
+def test_the_most_specific_error_is_reported():
     tree = {"services": {"web": {"build": {"contxt": "."}}}}
     with pytest.raises(BadKey) as caught:
         validate(tree)

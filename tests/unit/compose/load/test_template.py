@@ -39,7 +39,7 @@ def test_unset_names_without_default_are_reported():
 
 
 @pytest.mark.parametrize("text", ["${", "${}", "${A", "${A:}", "${A!b}", "${1}", "x${A b}", DEEP])
-def test_unfinished_and_bottomless_references_are_refused(text):
+def test_unterminated_and_too_deeply_nested_references_are_refused(text):
     with pytest.raises(BadInterpolation):
         substitute(text, VALUES.get)
 
@@ -52,13 +52,13 @@ def test_unfinished_and_bottomless_references_are_refused(text):
         ("${UNSET?gone}", "required variable UNSET is missing a value: gone"),
     ],
 )
-def test_required_variables_say_why(text, message):
+def test_missing_required_variables_report_their_message(text, message):
     with pytest.raises(RequiredVariableMissing) as caught:
         substitute(text, VALUES.get)
     assert caught.value.message == message
 
 
-def test_references_reach_into_defaults():
+def test_references_in_defaults_are_found():
     assert not list(list_references("$A ${B:-${C:?x}} $$D ${E"))
     references = [
         (reference.name, reference.operator)

@@ -23,6 +23,6 @@ def test_a_project_in_latin_1_is_refused_with_the_line():
         decode_yaml_text("a: 1\nb: für\n".encode("latin-1"), "c.yaml")
 
 
-def test_half_a_character_of_utf_16_is_no_variable():
+def test_an_incomplete_utf_16_character_is_not_read_as_a_variable():
     with pytest.raises(InvalidArgument, match=r"failed to read \.env: line 1: .*UTF-16"):
         decode_env_text("A=1".encode("utf-16")[:-1], ".env")

@@ -8,7 +8,7 @@ def read(text):
     return next(iter(read_documents(text, "f.yaml")))
 
 
-def test_unquoted_scalars_mean_what_yaml_1_2_says():
+def test_unquoted_scalars_follow_yaml_1_2():
     values = {"True": True, "false": False, "~": None, "Null": None}
     values |= {"0755": 493, "0o17": 15, "0x1F": 31, "0b101": 5, "1_000": 1000, "-5": -5}
     values |= {"08": 8.0, "1e3": 1000.0, ".5": 0.5}
@@ -31,7 +31,7 @@ def test_lines_are_known_for_keys_and_entries():
     assert document.lines_by_path["services", "web", "ports", "1"] == 5
 
 
-def test_reset_takes_away_and_override_stays_and_both_are_reported():
+def test_reset_drops_a_value_override_keeps_it_and_both_are_reported():
     document = read("a: {b: !reset null, c: !override [1]}\n")
     assert document.tree == {"a": {"c": [1]}}
     assert document.resets == [("a", "b"), ("a", "c")]
@@ -51,7 +51,7 @@ def test_reset_takes_away_and_override_stays_and_both_are_reported():
         ("a: !!int x\n", 1, "cannot decode `x` as a !!int"),
     ],
 )
-def test_faults_name_file_and_line(text, line, problem):
+def test_errors_include_file_and_line(text, line, problem):
     with pytest.raises(BadSyntax) as caught:
         read(text)
     assert (caught.value.file, caught.value.line) == ("f.yaml", line)
@@ -72,7 +72,7 @@ def test_aliases_cannot_blow_a_document_up(form, levels, problem):
         read("\n".join(["l0: &l0 {x: 1}", *lines]))
 
 
-def test_an_anchor_defined_again_counts_for_the_aliases_behind_it():
+def test_a_redefined_anchor_applies_to_later_aliases():
     text = "a: &x {k: 1}\nb: *x\nc: &x {k: 2}\nd: *x\ne: {<<: *x, l: 'yes'}\n"
     tree = read(text).tree
     assert (tree["b"], tree["d"], tree["e"]) == ({"k": 1}, {"k": 2}, {"k": 2, "l": "yes"})

@@ -1,7 +1,7 @@
 from sampan.compose.model.encode import to_json, to_yaml
 
 
-def test_keys_stand_before_a_colon_up_to_128_bytes_and_when_empty():
+def test_empty_keys_and_keys_up_to_128_bytes_are_written_as_simple_keys():
     assert to_yaml({"": "x", "k" * 128: "y"}) == f'"": x\n{"k" * 128}: "y"\n'
     assert to_yaml({"k" * 129: "z"}) == f"? {'k' * 129}\n: z\n"
     assert to_yaml({"é" * 65: "z"}) == f"? {'é' * 65}\n: z\n"

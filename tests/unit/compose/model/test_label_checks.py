@@ -40,14 +40,14 @@ def load(tmp_path):
         ),
     ],
 )
-def test_a_path_that_is_written_as_one_key_counts(load, lines, settings):
+def test_a_dotted_path_written_as_one_key_is_recognized(load, lines, settings):
     project = load(*lines)
     assert read_update_settings(project, project.services["web"]) == settings
     assert not project.warnings
 
 
 @pytest.mark.parametrize("key", ["x-sampan.updte", "x-sampan-update", "x-sampam.update"])
-def test_a_slip_in_such_a_key_gets_a_warning(load, key):
+def test_a_typo_in_a_dotted_key_gets_a_warning(load, key):
     (warning,) = load(f"{key}: rolling").warnings
     assert "did you mean" in warning
 
@@ -67,13 +67,15 @@ def test_our_labels_under_deploy_get_a_warning(load):
         ("x-sampan.socket: watch", "x-sampan"),
     ],
 )
-def test_the_client_and_the_engine_both_find_a_misplaced_guard(load, tmp_path, line, place):
+def test_the_client_and_the_engine_both_detect_a_misplaced_access_control_label(
+    load, tmp_path, line, place
+):
     project = load(line)
     assert make_misplaced_label(project, project.services["web"]) == {MISPLACED: place}
     assert read_misplaced_label([str(tmp_path / "compose.yaml")], "web", SOCKET) == place
 
 
-def test_files_that_are_odd_or_take_the_guard_back_show_none(load, tmp_path):
+def test_unreadable_files_and_a_reset_yield_no_misplaced_access_control_label(load, tmp_path):
     load("deploy: {labels: {org.sampan.socket: watch}}")
     (tmp_path / "reset").write_text("services: {web: {deploy: !reset null}}")
     (tmp_path / "broken").write_text("services: [")
@@ -82,7 +84,7 @@ def test_files_that_are_odd_or_take_the_guard_back_show_none(load, tmp_path):
     assert read_misplaced_label([str(tmp_path / name) for name in names], "web", SOCKET) == ""
 
 
-def test_a_guard_is_known_in_any_spelling_and_other_labels_are_left_alone():
+def test_access_control_labels_match_in_any_spelling_and_others_are_ignored():
     near = [
         *("org.sampan_socket", "org.sampan-socket", "orgsampan.socket", "org:sampan:socket"),
         *("org.sampan.socket: discover", "org.sampan.socket discover", '"org.sampan.socket'),
@@ -103,13 +105,13 @@ def test_a_guard_is_known_in_any_spelling_and_other_labels_are_left_alone():
         "org.sampan.domain.login: ann:hunter2",
     ],
 )
-def test_a_login_that_would_not_count_is_refused_without_its_value(key):
+def test_an_ineffective_basic_auth_label_is_refused_without_showing_its_value(key):
     with pytest.raises(InvalidArgument, match="login") as refusal:
         check_labels({key: "ann:hunter2"}, CONTAINER)
     assert "hunter2" not in refusal.value.message
 
 
-def test_a_misplaced_login_is_refused(load):
+def test_a_misplaced_basic_auth_label_is_refused(load):
     project = load("deploy: {labels: {org.sampan.domain.login: 'ann:hunter2'}}")
     with pytest.raises(InvalidArgument, match=r"gives no protection under deploy\.labels"):
         make_misplaced_label(project, project.services["web"])
@@ -125,7 +127,7 @@ def test_an_empty_label_file_of_an_open_site_gets_a_warning(load, tmp_path):
     assert not load(*site).warnings
 
 
-def test_a_slip_in_a_domain_is_not_taken_for_its_login():
+def test_a_typo_in_a_domain_label_is_not_mistaken_for_basic_auth():
     for key in (
         "org.sampan.domains",
         "org.sampan.author",
@@ -137,7 +139,7 @@ def test_a_slip_in_a_domain_is_not_taken_for_its_login():
 
 
 @pytest.mark.parametrize("line", ["org.sampan.domain.login", "ann:$2a$10$" + "x" * 53, SOCKET])
-def test_half_a_guard_in_a_label_file_is_refused(load, tmp_path, line):
+def test_an_incomplete_access_control_label_in_a_label_file_is_refused(load, tmp_path, line):
     (tmp_path / "labels").write_text(f"# org.sampan.domain.login\nbare\n{line}\n")
     with pytest.raises(InvalidArgument, match="line 3 protects nothing"):
         load("label_file: labels", "labels: {org.sampan.domain: example.com}")

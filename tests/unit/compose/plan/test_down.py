@@ -24,7 +24,7 @@ def removed(known, **options):
     return [action.container.id for action in plan.actions if action.container]
 
 
-def test_orphans_and_services_whose_profile_is_off_stay_unless_they_are_named():
+def test_orphans_and_services_of_inactive_profiles_are_retained_unless_named():
     assert removed(PROJECT) == ["web"]
     assert removed(PROJECT, remove_orphans=True) == ["web", "gone"]
     assert removed(PROJECT, services=frozenset({"debug"})) == ["debug"]
@@ -32,7 +32,7 @@ def test_orphans_and_services_whose_profile_is_off_stay_unless_they_are_named():
     assert removed(None) == ["web", "debug", "gone"]  # without files
 
 
-def test_the_last_services_that_are_named_take_the_network_along():
+def test_removing_the_last_services_by_name_also_removes_the_network():
     present = replace(PRESENT, networks=("p_default",))
     plan = plan_down(PROJECT, present, DownOptions(services=frozenset({"web"})))
     assert [action.name for action in plan.actions] == ["p-web-1", "p_default"]

@@ -6,7 +6,7 @@ from sampan.compose.plan.from_labels import read_project_from_labels
 from sampan.compose.plan.observe import ObservedContainer
 
 
-def test_labels_tell_what_services_depend_on():
+def test_service_dependencies_are_read_from_labels():
     text = "db:service_healthy:true,gone:service_started:false"
     labels = {DEPENDENCIES: text, WORKING_DIR: "/srv"}
     web = ObservedContainer(id="1", name="p-web-1", service="web", labels=labels)

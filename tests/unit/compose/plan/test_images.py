@@ -19,13 +19,13 @@ def planned(images, choice, **changes):
     return plan_images(project_of(service_of("web", **changes)), images, choice)
 
 
-def test_what_is_here_or_never_pulled_is_not_fetched():
+def test_local_images_and_images_with_pull_policy_never_are_not_pulled():
     assert planned(HERE, ImagePlanOptions()) == []
     for policy in ("never", "build"):
         assert planned({}, ImagePlanOptions(), pull_policy=policy) == []
 
 
-def test_what_is_missing_is_pulled_once_for_all_services():
+def test_a_missing_image_is_pulled_once_for_all_services():
     project = project_of(service_of("one"), service_of("two"))
     assert [a.id for a in plan_images(project, {}, ImagePlanOptions())] == ["pull image busybox"]
 
@@ -50,12 +50,12 @@ def test_unknown_policies_are_refused():
         planned(HERE, ImagePlanOptions(), pull_policy="sometimes")
 
 
-def test_build_alone_gets_the_name_of_project_and_service():
+def test_a_build_without_an_image_name_is_named_after_project_and_service():
     (build,) = planned({}, ImagePlanOptions(), build=BUILD, image="")
     assert (build.id, build.optional) == ("build image p-web", False)
 
 
-def test_only_what_has_a_build_is_built_on_demand():
+def test_only_services_with_a_build_section_are_built_on_demand():
     assert [action.key for action in planned(HERE, ImagePlanOptions(build=True), build=BUILD)] == [
         "web"
     ]
@@ -63,7 +63,7 @@ def test_only_what_has_a_build_is_built_on_demand():
 
 
 @pytest.mark.parametrize("names", [("celery", "web"), ("web", "celery")])
-def test_what_one_service_builds_isnt_missing_for_another(names):
+def test_an_image_built_by_one_service_is_not_missing_for_another(names):
     known = {"web": service_of("web", build=BUILD), "celery": service_of("celery")}
     project = project_of(*(known[name] for name in names))
     pull, build = plan_images(project, {}, ImagePlanOptions())

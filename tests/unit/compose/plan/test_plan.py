@@ -89,7 +89,7 @@ def test_everything_is_created_before_anything_starts():
     assert {"create container p-db-1", "start container p-db-1"} <= plan.actions[-1].after
 
 
-def test_starts_wait_for_what_may_hold_their_ports():
+def test_starts_wait_for_containers_that_may_hold_their_ports():
     old = service_of("old")
     new = service_of("new")
     left = container_of(old)
@@ -121,7 +121,7 @@ def test_starts_wait_for_what_may_hold_their_ports():
         ({"name": "0123456789ab_p-web-1"}, {}, "rename keep", None),  # a replacement broken off
     ],
 )
-def test_what_happens_to_a_container_and_why(change, options, kinds, told):
+def test_the_planned_action_and_reason_for_a_container(change, options, kinds, told):
     plan = up(project_of(WEB), observed_of(container_of(WEB, **change)), **options)
     assert steps(plan) == ", ".join(f"{kind} p-web-1" for kind in kinds.split())
     assert told in {plan.changes[0].reason if plan.changes else "", None}
@@ -139,7 +139,7 @@ def test_a_missing_mount_recreates_and_a_changed_volume_is_replaced_on_demand_on
     assert "recreate p_v" in steps(up(project, observed, recreate_volumes=True))
 
 
-def test_a_container_is_replaced_when_an_image_that_it_mounts_was_built_anew():
+def test_a_container_is_replaced_when_an_image_that_it_mounts_was_rebuilt():
     web = service_of("web", volumes=(VolumeMount(type="image", source="site", target="/x"),))
     images = {"busybox": ObservedImage(id=IMAGE), "site": ObservedImage(id=OTHER)}
 
@@ -152,7 +152,7 @@ def test_a_container_is_replaced_when_an_image_that_it_mounts_was_built_anew():
     assert steps(plan("site")) == "keep p-web-1"  # its client didn't say which build
 
 
-def test_force_spares_dependencies_of_the_services_named():
+def test_force_recreate_skips_dependencies_of_the_named_services():
     db = service_of("db")
     web = service_of("web", depends_on={"db": DependsOn(condition="service_started")})
     options = PlanOptions(selected=frozenset({"web"}), recreate=Recreate.FORCE)
@@ -170,7 +170,7 @@ def test_scaling_down_removes_outdated_and_high_numbers_first():
     assert steps(plan) == "remove p-web-3, remove p-web-1, keep p-web-2"
 
 
-def test_scaling_up_goes_on_after_the_highest_number():
+def test_scaling_up_continues_after_the_highest_number():
     web = service_of("web", scale=3)
     plan = up(project_of(web), observed_of(container_of(web, 4)), start=False)
     assert steps(plan) == "keep p-web-4, create p-web-5, create p-web-6"
@@ -269,7 +269,7 @@ def test_untouched_services_only_get_their_networks():
     assert steps(plan) == "create p_default"
 
 
-def test_down_takes_containers_before_the_rest_and_leaves_orphans():
+def test_down_removes_containers_first_and_keeps_orphans():
     web = service_of("web")
     gone = service_of("gone")
     present = RemovalCandidates(
@@ -286,7 +286,7 @@ def test_down_takes_containers_before_the_rest_and_leaves_orphans():
     assert "remove p-gone-1" in steps(every)
 
 
-def test_a_container_waits_for_the_name_of_one_that_goes():
+def test_a_container_waits_for_the_name_of_a_container_being_removed():
     new = service_of("new", container_name="box")
     gone = container_of(service_of("old"), name="box")
     plan = up(project_of(new), observed_of(gone), remove_orphans=True)
@@ -294,7 +294,7 @@ def test_a_container_waits_for_the_name_of_one_that_goes():
     assert "remove container box" in plan.actions[1].after
 
 
-def test_a_name_goes_over_from_one_service_to_another():
+def test_a_container_name_moves_from_one_service_to_another():
     before = [service_of("a", container_name="box"), service_of("b", container_name="old")]
     there = [container_of(s, name=s.container_name) for s in before]
     after = [service_of("a", container_name="new"), service_of("b", container_name="box")]
@@ -304,7 +304,7 @@ def test_a_name_goes_over_from_one_service_to_another():
     assert not a.after & {b.id}
 
 
-def test_a_broken_off_replacement_gets_the_name_once_the_old_container_is_gone():
+def test_an_interrupted_replacement_gets_the_name_once_the_old_container_is_gone():
     old = container_of(WEB, config_hash="another")
     interim = container_of(WEB, id="e" * 64, name=f"{12 * 'c'}_p-web-1", state="created")
     plan = up(project_of(WEB), observed_of(old, interim))
@@ -316,7 +316,7 @@ def test_a_broken_off_replacement_gets_the_name_once_the_old_container_is_gone()
     assert rename.id in start.after
 
 
-def test_what_a_project_has_is_made_though_no_service_uses_it():
+def test_project_resources_are_created_even_if_no_service_uses_them():
     project = project_of(
         networks={"lone": ComposeNetwork(name="p_lone")}, volumes={"v": ComposeVolume(name="v")}
     )
@@ -349,7 +349,7 @@ def test_replicas_roll_one_by_one_and_dependents_restart_afterwards():
         ({}, {}, "running", "recreate"),
     ],
 )
-def test_the_files_say_which_services_roll(top, own, state, kind):
+def test_compose_files_select_the_services_with_rolling_updates(top, own, state, kind):
     web = service_of("web", extensions={"x-sampan": {"update": own}})
     project = project_of(web, extensions={"x-sampan": {"update": top}})
     observed = observed_of(container_of(web, image_label=OTHER, state=state))

@@ -14,7 +14,7 @@ from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 @pytest.mark.parametrize(
     ("label", "stays"), [('{"new": "old"}', True), ("[]", False), ("{", False)]
 )
-def test_the_hash_counts_with_the_former_id(label, stays):
+def test_the_config_hash_is_computed_with_the_previous_id(label, stays):
     app = ComposeService(name="app", image="busybox", network_mode="service:vpn")
     config_hash = hash_resolved_service(resolve_references(app, {"vpn": ["old"]}))
     vpn = ObservedContainer(id="new", name="p-vpn-1", service="vpn")

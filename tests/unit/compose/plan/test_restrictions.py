@@ -14,7 +14,7 @@ from sampan.wire.extensions.labels import DOMAIN, DOMAIN_LOGIN, SOCKET
         ({SOCKET: "watch"}, {}, "unrestricted"),
     ],
 )
-def test_a_weaker_label_is_named(strict, lax, words):
+def test_a_weakened_access_control_label_is_reported(strict, lax, words):
     site = {DOMAIN: "shop.example"}
     [loss] = list_weakened_labels(site | strict, site | lax)
     assert words in loss
@@ -22,7 +22,7 @@ def test_a_weaker_label_is_named(strict, lax, words):
 
 
 @pytest.mark.parametrize("closed", [{}, {"80/tcp": [{"HostIp": "127.0.0.1"}]}])
-def test_a_port_that_opens_again_is_named(closed):
+def test_a_port_that_opens_again_is_reported(closed):
     opened = {"80/tcp": [{"HostIp": ""}]}
     [loss] = list_reopened_ports(closed, opened)
     assert "80/tcp" in loss

@@ -17,13 +17,13 @@ def warn(web, db, updated=("web",), extensions=SNAPSHOT, mounted=()):
 
 
 @pytest.mark.parametrize("web", [{"labels": SITE}, {"environment": {"URL": "mysql://db:3306/a"}}])
-def test_a_database_outside_of_depends_on_is_named(web):
+def test_a_database_outside_of_depends_on_is_reported(web):
     [warning] = warn(web, {"volumes": DATA})
     assert "add db to its depends_on" in warning
     assert warn(web, {}, mounted=["anonymous"]) == [warning]
 
 
-def test_nothing_is_said_of_data_that_is_covered_or_unrelated():
+def test_covered_or_unrelated_data_causes_no_warning():
     web = {
         "labels": SITE,
         "volumes": (VolumeMount(type="volume", source="files", target="/files"),),

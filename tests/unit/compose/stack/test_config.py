@@ -18,7 +18,7 @@ secrets: {word: {file: /word}}
 """
 
 
-def test_only_what_is_external_has_a_name_and_shapes_are_those_of_stack_files(tmp_path):
+def test_only_external_resources_have_a_name_and_output_uses_the_stack_file_format(tmp_path):
     file = tmp_path / "stack.yml"
     file.write_text(TEXT)
     options = LoadOptions(

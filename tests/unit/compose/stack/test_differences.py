@@ -27,7 +27,7 @@ SPELLED_OUT = service(
 )
 
 
-def test_another_clients_way_to_say_the_same_is_no_difference():
+def test_an_equivalent_spec_from_another_client_is_not_a_difference():
     secrets = [{"File": {"Name": "/run/secrets/token", "Mode": 292}, "SecretID": "s"}]
     short = service(container={"Secrets": secrets})
     assert list_differences(SPELLED_OUT, short) == []
@@ -46,17 +46,17 @@ def test_another_clients_way_to_say_the_same_is_no_difference():
         (service(EndpointSpec={"Ports": [{"TargetPort": 80}]}), ["ports"], True),
     ],
 )
-def test_differences_are_named(wanted, words, replaced):
+def test_differences_are_listed(wanted, words, replaced):
     assert list_differences(service(), wanted) == words
     assert must_replace_tasks(service(), wanted) is replaced
 
 
-def test_only_names_of_changed_variables_are_shown():
+def test_only_names_of_changed_environment_variables_are_shown():
     before, after = (service(container={"Env": ["A=1", f"B={digit}"]}) for digit in "12")
     assert list_differences(before, after) == ["environment B"]
 
 
-def test_a_service_that_scales_by_itself_has_no_number_of_its_own():
+def test_the_replica_count_of_an_autoscaled_service_is_ignored():
     labels = {"org.sampan.scale.cpu": "70%"}
     held = {"Mode": {"Replicated": {"Replicas": 5}}, "Labels": labels}
     assert not list_differences(held, {"Mode": {"Replicated": {"Replicas": 2}}, "Labels": labels})

@@ -15,7 +15,7 @@ def test_defaults(loaded):
     assert loaded({}) == BuilderConfig(max_parallelism=0, collects=True, kept_bytes=None)
 
 
-def test_everything(loaded):
+def test_all_settings_are_parsed(loaded):
     config = loaded({"max-parallelism": 3, "gc": {"enabled": False, "defaultKeepStorage": "1GB"}})
     assert config == BuilderConfig(max_parallelism=3, collects=False, kept_bytes=1 << 30)
 
@@ -42,6 +42,6 @@ def test_entitlements(loaded):
         {"gc": {"defaultKeepStorage": "much"}},
     ],
 )
-def test_what_is_not_understood_is_refused(loaded, wrong):
+def test_invalid_settings_are_refused(loaded, wrong):
     with pytest.raises(InvalidConfig):
         loaded(wrong)

@@ -13,7 +13,7 @@ from support.programs import write_script
         ("cgroupfs", "+SYSTEMD", "systemd is gone", ""),
     ],
 )
-def test_a_driver_that_cannot_be_had_gives_way_with_the_reason(
+def test_an_unavailable_driver_falls_back_and_reports_the_reason(
     configured, tmp_path, *, asked, features, obstacle, why
 ):
     crun = write_script(tmp_path / "crun", f"echo crun version 1.8.1; echo {features}")

@@ -7,7 +7,7 @@ from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.errors import InvalidArgument
 
 
-def test_what_has_a_meaning_gets_it(configured):
+def test_supported_settings_take_effect(configured):
     config = configured(
         {
             "default-ulimits": {"nofile": {"Name": "nofile", "Hard": 64000, "Soft": 32000}},
@@ -68,13 +68,13 @@ def test_address_of_the_host_has_an_old_and_a_new_name(configured):
     assert configured({}, "--host-gateway-ip", "::1").host_gateway_ips == ("::1",)
 
 
-def test_what_states_how_it_is_passes(configured):
+def test_settings_that_match_the_built_in_behavior_are_accepted(configured):
     assert configured(STATED).features["containerd-snapshotter"]
     units = "-s overlay2 --containerd=/run/x.sock --exec-opt native.cgroupdriver=cgroupfs"
     assert configured({}, *units.split(), "--iptables", "--userland-proxy=false", "-H", "fd://")
 
 
-def test_ordinary_files_of_other_machines_read(configured):
+def test_typical_config_files_of_other_hosts_are_accepted(configured):
     config = configured(
         {
             "storage-driver": "btrfs",
@@ -115,7 +115,7 @@ def test_ordinary_files_of_other_machines_read(configured):
         ({"default-ipc-mode": "host"}, "invalid default-ipc-mode host: must be one of private"),
     ],
 )
-def test_what_cannot_be_had_is_refused_by_name(configured, content, text):
+def test_unsupported_settings_are_refused_by_name(configured, content, text):
     with pytest.raises(InvalidArgument) as caught:
         configured(content)
     assert text in caught.value.message

@@ -52,7 +52,7 @@ def node():
     return Node()
 
 
-async def test_a_place_is_there_once_its_task_is(node):
+async def test_an_attachment_is_available_once_its_task_exists(node):
     asking = asyncio.ensure_future(node.attacher.attach("app", "c1", ("shell",)))
     await asyncio.sleep(0)
     assert not asking.done()
@@ -61,7 +61,7 @@ async def test_a_place_is_there_once_its_task_is(node):
     assert node.asked == [AttachmentRequest(network="app", container_id="c1", names=("shell",))]
 
 
-async def test_the_task_lasts_until_its_container_left(node):
+async def test_the_task_lasts_until_its_container_disconnects(node):
     watching = await node.watch()
     assert not watching.done()  # it may still come
     node.there = {"c1", "c2"}
@@ -72,7 +72,9 @@ async def test_the_task_lasts_until_its_container_left(node):
     await watching
 
 
-async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(node, monkeypatch):
+async def test_a_restarting_container_does_not_get_the_attachment_that_it_released(
+    node, monkeypatch
+):
     monkeypatch.setattr(module, "RETRY_DELAY_S", 0)
     watching = await node.watch("c1")
     node.there = set()
@@ -85,7 +87,7 @@ async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(nod
     assert await asking == OverlayAddress("n1", "10.0.1.6")
 
 
-async def test_a_place_stays_while_its_container_comes_back(node):
+async def test_an_attachment_is_retained_while_its_container_restarts(node):
     watching = await node.watch("c1")
     node.there = set()
     assert await node.attacher.attach("app", "c1", ()) == OverlayAddress("n1", "10.0.1.5")
@@ -95,7 +97,7 @@ async def test_a_place_stays_while_its_container_comes_back(node):
     watching.cancel()
 
 
-async def test_a_container_that_never_comes_has_no_place(node, monkeypatch):
+async def test_a_container_that_never_connects_keeps_no_attachment(node, monkeypatch):
     monkeypatch.setattr(module, "JOIN_TIMEOUT_S", -1)
     await node.attacher.make_controller(TASK).wait()
 

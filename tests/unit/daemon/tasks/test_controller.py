@@ -29,7 +29,7 @@ sys.stdin.read()
 LABELS = {"com.docker.swarm.task.name": "db", "com.docker.swarm.task.id": "t1"}
 
 
-def test_an_image_can_not_pass_for_a_task():
+def test_an_image_cannot_impersonate_a_task():
     made = container("db", Labels=LABELS)
     assert get_task_id(replace(made, asked_labels=tuple(LABELS))) == "t1"
     assert get_task_id(replace(made, asked_labels=())) == ""

@@ -38,7 +38,7 @@ class Loader:
         yield {"error": "unexpected EOF"} if chunks == b"half" else {"stream": "Loaded"}
 
 
-def test_the_first_manager_that_has_it_whole_is_enough():
+def test_the_first_manager_with_the_complete_image_is_enough():
     loader = Loader()
     archives = {"a": None, "b": b"half", "c": b"whole"}
     managers = KnownManagers(archives)

@@ -45,20 +45,20 @@ class Network:
         return self.answers.pop(0) if self.answers else []
 
 
-def test_nothing_is_lost_in_translation():
+def test_the_conversion_preserves_all_fields():
     topology = make_topology(TOLD)
     assert (topology.vtep, topology.port, topology.networks) == ("192.0.2.1", 4790, TOLD.networks)
     assert topology.mesh == (MeshPort("tcp", 8080, 80, ("10.0.0.3",)),)
 
 
-def test_nodes_of_the_first_release_send_and_keep_the_same_forms():
+def test_wire_and_stored_formats_match_the_first_release():
     older = {**KEPT, "networks": [{**NETWORK, "ingress": False, "created_ns": 0}]}
     assert msgspec.json.decode(msgspec.json.encode(TOLD)) == SENT
     assert msgspec.json.decode(msgspec.json.encode(make_topology(TOLD))) == KEPT
     assert msgspec.json.decode(msgspec.json.encode(older), type=Topology) == make_topology(TOLD)
 
 
-async def test_what_failed_is_tried_again_until_it_is_done():
+async def test_a_failed_update_is_retried_until_it_succeeds():
     network = Network(["port 8080 is taken"], ["port 8080 is taken"])
     feed = OverlayFeed(network, retry_s=0)
     await feed.apply(TOLD)

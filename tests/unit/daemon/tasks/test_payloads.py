@@ -65,19 +65,19 @@ def test_templates_are_expanded_where_that_is_asked_for():
     assert made[1].content == b"web 3 geheim\xfe \xff"
 
 
-def test_what_cannot_be_read_is_refused():
+def test_an_unreadable_payload_is_refused():
     with pytest.raises(InvalidArgument, match="unrecognized template type: lua"):
         make_dependencies(templating="lua", file=FileTarget(Name="a"))
     with pytest.raises(InvalidArgument, match="isn't a number"):
         make_dependencies(file=FileTarget(Name="a", UID="root"))
 
 
-def test_what_has_not_come_yet_is_waited_for():
+def test_a_payload_that_has_not_arrived_is_awaited():
     with pytest.raises(PayloadMissing):
         make_dependencies(file=FileTarget(Name="a"), known=False)
 
 
-def test_only_what_is_another_than_before_is_renewed():
+def test_only_changed_payloads_are_rewritten():
     def secret(name, text):
         return Secret(id=name, spec=SecretSpec(Name=name, Data=encoded(text)))
 

@@ -11,7 +11,9 @@ from sampan.wire.containers import HostSettings
 
 @pytest.mark.parametrize("mode", ["PidMode", "IpcMode"])
 @pytest.mark.parametrize(("owner", "expected"), [("db", []), ("app", ["side"])])
-def test_a_sharer_is_restarted_with_each_dependency_but_its_owner(mode, owner, expected):
+def test_a_sidecar_is_restarted_with_each_dependency_except_its_namespace_owner(
+    mode, owner, expected
+):
     updated = SimpleNamespace(name="db")
     sharer = SimpleNamespace(
         id="side",

@@ -61,7 +61,7 @@ async def test_unchanged_pages_of_tags_are_not_sent_again():
     assert [status for _, status in asked] == [200, 200, 304, 304]
 
 
-async def test_a_registry_that_answers_429_is_left_alone():
+async def test_polling_backs_off_when_a_registry_returns_429():
     headers = {"Retry-After": "600"}
     async with serve(lambda _: web.Response(status=429, headers=headers)) as server:
         releases, reference, asked = server
@@ -72,7 +72,7 @@ async def test_a_registry_that_answers_429_is_left_alone():
     assert asked == [("HEAD", 429)]
 
 
-async def test_one_passing_429_is_tried_again(monkeypatch):
+async def test_a_single_transient_429_is_retried(monkeypatch):
     monkeypatch.setattr("sampan.registry.failures.INITIAL_BACKOFF_S", 0.0)
     good = {"text": '{"tags": ["1"]}', "headers": {"Docker-Content-Digest": DIGEST}}
     answers = cycle([{"status": 429, "text": "retry-after: 331µs, allowed: 44000/minute"}, good])
@@ -81,7 +81,7 @@ async def test_one_passing_429_is_tried_again(monkeypatch):
         assert await releases.fetch_digest(reference, ANONYMOUS) == DIGEST
 
 
-async def test_the_pause_grows_while_429_lasts_and_is_short_again_later(monkeypatch):
+async def test_the_backoff_grows_while_429_lasts_and_resets_later(monkeypatch):
     monkeypatch.setattr("sampan.registry.failures.INITIAL_BACKOFF_S", 0.0)
     now_s = 0.0
     async with serve(lambda _: web.Response(status=429), lambda: now_s) as (releases, reference, _):

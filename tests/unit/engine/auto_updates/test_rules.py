@@ -97,7 +97,7 @@ def test_an_image_that_the_user_chose_is_not_replaced_by_an_older_one():
     assert [release.digest for release in newer] == ["d"]
 
 
-def test_a_cooldown_begins_anew_after_a_clock_that_was_ahead():
+def test_a_cooldown_restarts_after_the_clock_was_ahead():
     seen = [Sighting("latest", "b", 9000 * HOUR, 9000 * HOUR)]
     seen = rules.add_newest(seen, Sighting("latest", "b", HOUR, HOUR), {"latest"})
     assert choose(seen, 2) == ("b", "waits: the cooldown ends in 23h")

@@ -152,7 +152,7 @@ async def test_a_ban_reaches_a_container_that_was_renamed_during_its_update(star
         assert await read_status(updater) == "failed, not tried again: why"
 
 
-async def test_a_ban_follows_a_rename_at_which_the_daemon_ended(start_updater, outside):
+async def test_a_ban_follows_a_rename_during_which_the_daemon_exited(start_updater, outside):
     outside.failure = ReplaceFailed("app", "why", [], DataReport(), "")
     async with start_updater() as updater:
         await check(updater)
@@ -179,7 +179,7 @@ async def test_a_denial_is_a_problem_until_a_check_succeeds_also_after_a_restart
         assert await list_details(updater) == []
 
 
-async def test_a_fault_of_the_installation_outlasts_checks_that_succeed(start_updater, outside):
+async def test_an_installation_failure_persists_through_successful_checks(start_updater, outside):
     outside.failure = Conflict("db doesn't run")
     async with start_updater() as updater:
         await check(updater)
@@ -190,7 +190,7 @@ async def test_a_fault_of_the_installation_outlasts_checks_that_succeed(start_up
         assert await list_details(updater) == []
 
 
-async def test_a_passing_fault_is_tried_again_soon_and_told_only_if_it_lasts(
+async def test_a_transient_failure_is_retried_soon_and_reported_only_if_it_persists(
     start_updater, outside, monkeypatch
 ):
     outside.failure = Unavailable("429")
@@ -203,7 +203,7 @@ async def test_a_passing_fault_is_tried_again_soon_and_told_only_if_it_lasts(
         assert await list_details(updater) == ["429"]
 
 
-async def test_a_refused_connection_is_no_problem_at_once(start_updater, outside):
+async def test_a_refused_connection_is_not_immediately_a_problem(start_updater, outside):
     outside.refusal = Unreachable(method="GET", url="/v2/", reason="connection refused")
     async with start_updater() as updater:
         await check(updater)
@@ -211,7 +211,7 @@ async def test_a_refused_connection_is_no_problem_at_once(start_updater, outside
         assert await list_details(updater) == []
 
 
-async def test_an_outage_of_the_registry_is_timed_anew_after_a_good_answer(start_updater, outside):
+async def test_the_registry_outage_timer_resets_after_a_successful_response(start_updater, outside):
     outside.refusal = Unavailable("no answer")
     async with start_updater() as updater:
         await check(updater)

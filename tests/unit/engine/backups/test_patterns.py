@@ -34,13 +34,13 @@ def test_a_pattern_may_match_the_root_itself_but_a_name_s_pattern_does_not():
     assert "" not in narrow_pattern("a*", "/srv/app")
 
 
-def test_only_docker_s_own_folders_in_its_root_belong_to_the_system():
+def test_only_docker_s_own_directories_in_its_root_belong_to_the_system():
     own = ["", "/volumes", "/containers/1/log", "/overlay2"]
     data = ["/appdata/wiki", "/volumes/wiki/_data"]
     assert [end for end in own + data if is_system_path(f"/var/lib/docker{end}")] == own
 
 
-def test_a_missing_folder_is_no_lack_if_its_container_ended_long_ago(tmp_path):
+def test_a_missing_directory_is_ignored_if_its_container_exited_long_ago(tmp_path):
     def find_source(*, has_long_ended):
         mounts = [ResolvedMount(Type="bind", Source=f"{tmp_path}/out")]
         user = DataUser("old", {}, mounts, has_long_ended=has_long_ended)

@@ -61,7 +61,7 @@ def test_system_paths_are_known(path):
     "path",
     ["/etc/nginx", "/run/media/ann/disk", "/var/lib/app", "/usr/local/x", "/library", "/srv"],
 )
-def test_data_near_them_is_not_taken_for_them(path):
+def test_data_near_system_paths_is_not_treated_as_a_system_path(path):
     assert not is_system_path(path)
 
 
@@ -95,7 +95,7 @@ def test_a_label_excludes_nothing_that_another_container_needs(judge, tmp_path):
     assert judge(browser, use("editor", media / "films"))["media"] == []
 
 
-def test_volumes_elsewhere_are_saved_or_named(judge, tmp_path):
+def test_volumes_stored_elsewhere_are_saved_or_reported(judge, tmp_path):
     volumes = [
         {"Name": "bound", "Options": {"type": "none", "o": "bind", "device": f"{tmp_path}/media"}},
         {"Name": "far", "Options": {"type": "nfs", "device": ":/export"}},
@@ -108,7 +108,7 @@ def test_volumes_elsewhere_are_saved_or_named(judge, tmp_path):
     assert judge(volumes=volumes[1:2], exclude=["far"]) == {"far": "excluded"}
 
 
-def test_a_folder_above_the_data_root_is_saved_without_it(judge, tmp_path):
+def test_a_parent_directory_of_the_data_root_is_saved_without_the_data_root(judge, tmp_path):
     browser = use("browser", tmp_path / "disk")
     volumes = [{"Name": "rows"}]
     sources = judge(browser)
@@ -123,7 +123,7 @@ def test_a_repository_among_the_data_excludes_only_its_own_files(judge, tmp_path
     assert (sources["shop/conf"], sources["shop"][:2]) == ([], ["config", "data"])
 
 
-def test_a_missing_path_is_lacking_only_if_it_was_in_use(judge, tmp_path):
+def test_a_missing_path_makes_a_backup_incomplete_only_if_it_was_in_use(judge, tmp_path):
     assert judge(use("ran", tmp_path / "gone")) == {
         "gone": "it doesn't exist: create it, or remove ran"
     }

@@ -37,20 +37,20 @@ def test_least_recently_used_first_and_later_steps_before_earlier_ones():
     assert chosen(records, CachePruneOptions()) == ["b", "a", "new"]
 
 
-def test_what_is_in_use_never_goes_and_what_is_shared_only_with_all():
+def test_records_in_use_are_never_pruned_and_shared_records_only_with_all():
     records = [record("used", in_use=True), record("shared", shared=True), record("own")]
     assert chosen(records, CachePruneOptions()) == ["own"]
     assert chosen(records, CachePruneOptions(everything=True)) == ["own", "shared"]
 
 
-def test_down_to_a_bound():
+def test_pruning_down_to_a_size_limit():
     records = [record("a", age=3), record("b", age=2), record("c", age=1)]
     assert chosen(records, CachePruneOptions(max_used_bytes=25)) == ["a"]
     assert chosen(records, CachePruneOptions(max_used_bytes=30)) == []
     assert chosen(records, CachePruneOptions(max_used_bytes=5, reserved_bytes=20)) == ["a"]
 
 
-def test_until_there_is_room_on_the_disk():
+def test_pruning_until_the_disk_has_enough_free_space():
     records = [record("a", age=3), record("b", age=2), record("c", age=1)]
     wish = CachePruneOptions(min_free_bytes=100)
     assert chosen(records, wish, free_bytes=85) == ["a", "b"]
@@ -81,7 +81,7 @@ def test_records_have_no_labels():
     assert chosen(records, CachePruneOptions(filters=Filters({"label!": ("x=y",)}))) == ["a"]
 
 
-def test_unused_for_a_while():
+def test_pruning_by_unused_duration():
     records = [record("old", age=30), record("new", age=2)]
     assert chosen(records, CachePruneOptions(unused_for_ns=24 * HOUR_NS)) == ["old"]
 
@@ -108,19 +108,19 @@ def test_query_of_the_api():
         {"filters": '{"until": ["whenever"]}'},
     ],
 )
-def test_query_that_makes_no_sense(query):
+def test_an_invalid_query_is_refused(query):
     with pytest.raises(InvalidArgument):
         parse_prune_query(lambda name: query.get(name, ""))
 
 
-def test_terms_of_buildkit():
+def test_buildkit_filter_terms():
     filters = parse_buildkit_filters(["id~=abc", "type==regular", "shared"])
     assert filters.values == {"id": ("abc",), "type": ("regular",), "shared": ("true",)}
     with pytest.raises(InvalidArgument):
         parse_buildkit_filters(["type!=regular"])
 
 
-def test_terms_in_one_text():
+def test_several_filter_terms_in_one_string():
     """As buildx sends them."""
     assert parse_buildkit_filters([""]) == parse_buildkit_filters([])
     filters = parse_buildkit_filters(['type==regular,shared==true,description~="a,b"'])

@@ -51,10 +51,10 @@ def test_a_finished_clone(repository):
 
 
 @pytest.mark.parametrize("subdir", ["nosuch", "way", "way/../nosuch"])
-def test_folders_are_the_clones_own(repository, subdir):
+def test_subdirectories_resolve_inside_the_clone(repository, subdir):
     with pytest.raises(SubdirMissing):
         _finalize_checkout(repository, subdir, keep_git_dir=False)
 
 
-def test_a_folder_above_is_the_root(repository):
+def test_a_directory_above_the_clone_resolves_to_its_root(repository):
     assert _finalize_checkout(repository, "../..", keep_git_dir=False) == repository

@@ -28,7 +28,7 @@ def texts(output):
     return [message["stream"] for message in output if "stream" in message]
 
 
-def test_a_stage_waits_until_those_before_it_have_ended():
+def test_a_stage_waits_until_earlier_stages_have_finished():
     async def work(messages: ClassicProgress):
         first, second, third = (messages.stage(number) for number in range(3))
         third(started(5))
@@ -46,7 +46,7 @@ def test_a_stage_waits_until_those_before_it_have_ended():
 
 
 @pytest.mark.parametrize("quiet", [False, True])
-def test_of_a_failed_build_the_failing_stage_is_told_and_the_failure_is_last(quiet):
+def test_a_failed_build_reports_the_failing_stage_and_the_error_last(quiet):
     async def work(messages: ClassicProgress):
         first, second, third = (messages.stage(number) for number in range(3))
         first(started(1))
@@ -73,7 +73,7 @@ def test_early_failure_is_raised():
         collect(work)
 
 
-def test_full_disk_is_told():
+def test_a_full_disk_is_reported():
     async def work(messages):
         messages(started(1))
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -81,7 +81,7 @@ def test_full_disk_is_told():
     assert "no space left on device" in collect(work)[-1]["error"]
 
 
-async def test_reader_that_leaves_cancels_the_build():
+async def test_a_reader_disconnect_cancels_the_build():
     never = asyncio.Future()
 
     async def work(messages):
@@ -114,7 +114,7 @@ def test_classic_lines():
     assert list(render(progress.StageFinished("sha256:x"))) == [{"aux": {"ID": "sha256:x"}}]
 
 
-def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest_output():
+def test_a_buffered_stage_never_blocks_and_keeps_its_newest_output():
     """The stage before it may wait for its slot, or for its locked cache."""
 
     async def work(messages: ClassicProgress):
@@ -132,7 +132,7 @@ def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest
     assert 60 < len(kept) < 130
 
 
-async def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
+async def test_a_stalled_reader_blocks_no_process(monkeypatch):
     monkeypatch.setattr(backpressure, "STALL_TIMEOUT_S", 0)
     messages = ClassicProgress(quiet=False)
     for _ in range(300):
@@ -143,7 +143,7 @@ async def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
     assert (len(kept), notice) == (4, "[some output was omitted]\n")
 
 
-def test_a_reader_that_reads_loses_nothing():
+def test_an_active_reader_loses_nothing():
     async def work(messages: ClassicProgress):
         for _ in range(300):
             messages(progress.ProgramOutput(b"x" * 65536))

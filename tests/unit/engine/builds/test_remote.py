@@ -9,7 +9,7 @@ from sampan.engine.builds.remote import RemoteFailed, UrlDownloader
 from sampan.lib.concurrency.workers import Workers
 
 
-def test_a_refused_connection_is_told_in_the_words_of_docker(tmp_path):
+def test_a_refused_connection_uses_the_docker_error_message(tmp_path):
     with socket.socket() as taken:  # bound, but nobody listens
         taken.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{taken.getsockname()[1]}"

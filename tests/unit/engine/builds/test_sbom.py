@@ -101,7 +101,7 @@ def test_packages_of_all_kinds(tree):
     ]
 
 
-def test_the_document_names_each_once(tree):
+def test_the_document_lists_each_package_once(tree):
     document = make_document("sha256:1", scan(tree))
     identifiers = [package["SPDXID"] for package in document["packages"]]
     assert len(set(identifiers)) == len(identifiers) == 9

@@ -17,7 +17,7 @@ def make_builds(kind=Builds, **parts):
     return kind(**dict.fromkeys(field.name for field in fields(Builds)) | parts)
 
 
-def test_bases_of_builds_with_a_space_are_proven():
+def test_builds_with_a_cache_namespace_verify_access_to_base_images():
     builds = make_builds()
     assert builds.make_builder(None, namespace="alice").base_images.verify_layers
     assert not builds.make_builder(None).base_images.verify_layers
@@ -38,7 +38,7 @@ class Caches:
 
 
 @pytest.mark.parametrize(("space", "told"), [("", ": ['mine']"), ("alice", "alice: []")])
-def test_what_images_say_of_their_steps_counts_in_no_space(tmp_path, space, told):
+def test_cache_metadata_of_images_is_ignored_in_a_cache_namespace(tmp_path, space, told):
     """An image's config may hold anything, also names of layers that aren't its own."""
 
     async def body():

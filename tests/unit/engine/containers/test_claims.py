@@ -56,7 +56,7 @@ async def is_waiting(task):
         ("srv", False, False, False),
     ],
 )
-async def test_users_are_found_above_at_and_inside_a_place(
+async def test_containers_that_mount_a_path_its_parent_or_its_child_are_found(
     claims, place, add, *, path, rw, is_writer, is_in_the_way_of_a_swap
 ):
     await add(path, rw=rw)
@@ -67,7 +67,7 @@ async def test_users_are_found_above_at_and_inside_a_place(
     )
 
 
-async def test_a_volume_that_is_a_folder_of_the_host_is_that_folder(claims, registry, place):
+async def test_a_bind_backed_volume_resolves_to_its_host_directory(claims, registry, place):
     options = {"type": "none", "o": "bind", "device": str(place.path / "db")}
     claims.users.store.create("db", options=options)
     point = MountPoint("volume", "/d", name="db", source="/unused")
@@ -75,7 +75,9 @@ async def test_a_volume_that_is_a_folder_of_the_host_is_that_folder(claims, regi
     assert await claims.users.list_users([place])
 
 
-async def test_a_run_keeps_the_place_that_its_link_led_to(claims, registry, place, add, tmp_path):
+async def test_a_running_container_keeps_the_path_that_its_symlink_resolved_to(
+    claims, registry, place, add, tmp_path
+):
     writer = await add("link", state=RunState())
     async with claims.admit_start(writer):
         await registry.update(writer.id, partial(replace, state=RUNNING))
@@ -85,7 +87,7 @@ async def test_a_run_keeps_the_place_that_its_link_led_to(claims, registry, plac
     assert await claims.users.list_users([place])
 
 
-async def test_nobody_is_alone_beside_a_run_a_start_or_an_update(claims, place, add):
+async def test_an_exclusive_claim_is_refused_during_a_run_a_start_or_an_update(claims, place, add):
     async def be_alone():
         async with claims.claim_exclusive([place], "restored"):
             return True
@@ -102,7 +104,7 @@ async def test_nobody_is_alone_beside_a_run_a_start_or_an_update(claims, place, 
         await be_alone()
 
 
-async def test_a_start_waits_while_somebody_is_alone_in_its_data(claims, place, add):
+async def test_a_start_waits_for_an_exclusive_claim_on_its_data(claims, place, add):
     writer = await add("link/db", state=RunState())
     stranger = await add("elsewhere", name="stranger", state=RunState())
     async with claims.claim_exclusive([place], "restored"):
@@ -112,7 +114,9 @@ async def test_a_start_waits_while_somebody_is_alone_in_its_data(claims, place, 
     await admission
 
 
-async def test_being_alone_excludes_every_other_claim_and_a_copy_only_a_copy(claims, place):
+async def test_an_exclusive_claim_blocks_all_claims_and_a_copy_claim_only_other_copies(
+    claims, place
+):
     inside = DataLocation("db", place.path / "db")
     async with claims.claim_exclusive([inside], "restored"):
         with pytest.raises(DataClaimed, match="volume data is being restored"):
@@ -127,7 +131,7 @@ async def test_being_alone_excludes_every_other_claim_and_a_copy_only_a_copy(cla
             await claims.claim_exclusive([inside], "restored").__aenter__()
 
 
-async def test_writers_are_not_held_still_in_the_middle_of_their_update(claims, place, add):
+async def test_writers_are_not_paused_during_their_update(claims, place, add):
     with (
         claims.users.mark_updating(await add("srv/data")),
         pytest.raises(Conflict, match="updated"),

@@ -107,7 +107,7 @@ def differences(golden, ours, path=""):
 
 
 @pytest.mark.parametrize("name", ["created", "running", "exited", "onun", "linker"])
-def test_state_config_mounts_and_networks_are_a_real_engines(name):
+def test_state_config_mounts_and_networks_match_a_real_engine(name):
     golden = load(name)
     container = container_of(golden)
     assert differences(golden["State"], to_plain(make_state_view(container.state))) == []
@@ -120,7 +120,7 @@ def test_state_config_mounts_and_networks_are_a_real_engines(name):
     ] == []  # ids and paths are our own
 
 
-def test_rows_of_ps_are_a_real_engines():
+def test_ps_rows_match_a_real_engine():
     rows = {row["Names"][-1][1:]: row for row in load("ps")}
     inspected = {"cre": "created", "run1": "running", "onun": "onun", "ex": "exited"}
     for name, file in inspected.items():

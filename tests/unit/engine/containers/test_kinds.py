@@ -29,12 +29,14 @@ def test_each_container_has_one_kind_and_one_service(name, labels, removes_itsel
     assert (made.kind, made.service) == (kind, service)
 
 
-def test_an_images_labels_decide_nothing():
+def test_image_labels_do_not_affect_the_kind():
     made = replace(container(Labels={**ONE_OFF, **TASK}), asked_labels=())
     assert (made.kind, made.service) == (kinds.ORDINARY, "box")
 
 
-async def test_a_half_has_its_services_key_and_is_listed_only_on_request(registry):
+async def test_a_hidden_update_container_has_its_service_key_and_is_listed_only_on_request(
+    registry,
+):
     old = container("web")
     half = replace(
         container("0123456789ab_web"), succession=ReplacementState(ROLE_START_FIRST, old.id, "web")

@@ -6,7 +6,7 @@ import pytest
 from sampan.engine.containers.live import BackgroundTasks, LiveContainers, NotRunning, WaitOutcome
 
 
-async def test_waiters_are_told_once_and_forgotten():
+async def test_waiters_are_notified_once_and_removed():
     live = LiveContainers()
     exit_waiter = live.wait_for_exit("a")
     removal_waiter = live.wait_for_removal("a")
@@ -33,7 +33,7 @@ def test_without_a_task_nothing_runs():
         LiveContainers().get_task("abc")
 
 
-async def test_background_finishes_what_must_be_and_cancels_the_rest(caplog):
+async def test_background_finishes_required_tasks_and_cancels_the_rest(caplog):
     done = []
 
     async def important():

@@ -43,7 +43,7 @@ def pinned(point, folder):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
-def test_a_subpath_is_what_it_was_when_it_was_looked_up(tmp_path):
+def test_a_subpath_is_pinned_when_it_is_resolved(tmp_path):
     """A container that shares the volume may put a link to the host there later."""
     volume = tmp_path / "volume"
     host = tmp_path / "host"
@@ -68,7 +68,7 @@ def test_a_subpath_may_be_a_file(tmp_path):
 
 
 @pytest.mark.parametrize("link", ["/nosuch", "../../../../../etc"])
-def test_links_of_a_volume_do_not_lead_out_of_it(tmp_path, link):
+def test_symlinks_cannot_escape_a_volume(tmp_path, link):
     (tmp_path / "sub").symlink_to(link)
     point = MountPoint("volume", "/data", source=str(tmp_path), subpath="sub", rw=True)
     with ExitStack() as held, pytest.raises(NotFound, match="cannot access path"):

@@ -15,7 +15,7 @@ ROOTS = Path("/data"), Path("/exec"), "/sampan-x"
         ("/web", "/web/1f", "/web/1f"),
     ],
 )
-def test_a_containers_group_is_where_its_parent_and_the_driver_say(parent, own, by_systemd):
+def test_the_cgroup_path_follows_the_cgroup_parent_and_driver(parent, own, by_systemd):
     assert ContainerPaths(*ROOTS).cgroup("1f", parent) == own
     assert ContainerPaths(*ROOTS, by_systemd=True).cgroup("1f", parent) == by_systemd
 

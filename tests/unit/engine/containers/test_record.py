@@ -25,12 +25,12 @@ def full():
     )
 
 
-def test_a_record_comes_back_from_its_document():
+def test_a_record_round_trips_through_its_document():
     before = full()
     assert record.decode(record.encode(before)) == before
 
 
-def test_the_status_follows_from_the_facts():
+def test_the_status_is_derived_from_the_run_state():
     assert RunState().status == "created"
     assert RunState(started_ns=1).status == "exited"
     assert RunState(started_ns=1, pid=2).status == "running"
@@ -40,7 +40,7 @@ def test_the_status_follows_from_the_facts():
     assert RunState(dead=True).status == "dead"
 
 
-def test_an_end_takes_the_networks_down_and_counts_restarts():
+def test_an_exit_deactivates_the_networks_and_counts_restarts():
     after = record.mark_exited(full(), exit_code=3, now_ns=9, oom_killed=False, restarting=True)
     assert (after.state.pid, after.state.exit_code, after.state.finished_ns) == (0, 3, 9)
     assert after.networks["bridge"].endpoint is None
@@ -48,7 +48,7 @@ def test_an_end_takes_the_networks_down_and_counts_restarts():
     assert (after.ports, after.sandbox, after.restart_count) == ((), "", 1)
 
 
-def test_a_stop_that_comes_while_an_end_is_written_wins_over_the_policy():
+def test_a_stop_while_an_exit_is_being_stored_wins_over_the_restart_policy():
     stopped = record.mark_stop_requested(full())
     after = record.mark_exited(stopped, exit_code=3, now_ns=9, oom_killed=False, restarting=True)
     assert (after.state.status, after.restart_count) == ("exited", 0)
@@ -64,14 +64,14 @@ def start(before, *, by_user):
     return record.mark_started(before, pid=8, now_ns=11, restart_count=2, by_user=by_user, **facts)
 
 
-def test_a_new_run_forgets_the_last_one_s_facts():
+def test_a_new_run_resets_the_state_of_the_previous_run():
     last = replace(full().state, error="x", exit_code=3, manually_stopped=True)
     after = start(replace(full(), state=last), by_user=True)
     assert after.state == RunState(pid=8, started_ns=11)
     assert after.restart_count == 2
 
 
-def test_a_stop_asked_for_during_a_policy_s_start_stays():
+def test_a_stop_requested_during_a_policy_restart_is_retained():
     before = record.mark_stop_requested(container())
     assert start(before, by_user=False).state.manually_stopped
     assert not start(before, by_user=True).state.manually_stopped
@@ -82,20 +82,20 @@ def test_every_label_is_an_event_attribute():
     assert attributes == {"a": "b", "image": "busybox", "name": "box", "exitCode": "0"}
 
 
-def test_health_after_the_end_is_bad_even_if_nothing_had_been_probed():
+def test_an_exited_container_is_unhealthy_even_if_it_was_never_probed():
     """Programs poll until it isn't "starting" any more."""
     before = container(state=RunState(pid=7, started_ns=1, health=Health()))
     after = record.mark_exited(before, exit_code=1, now_ns=9, oom_killed=False, restarting=False)
     assert after.state.health == Health(record.HEALTH_UNHEALTHY)
 
 
-def test_own_labels_are_those_that_its_maker_gave():
+def test_own_labels_are_those_given_at_creation():
     mixed = container(Labels={"image": "1", "own": "2"})
     assert replace(mixed, asked_labels=("own",)).control_labels == {"own": "2"}
     assert mixed.control_labels == mixed.labels  # a record from before
 
 
-def test_records_read_again_share_what_all_containers_have():
+def test_loaded_records_share_common_values():
     host = HostSettings(NetworkMode="bridge", MaskedPaths=["/proc/kcore"], ReadonlyPaths=[])
     first, two = (record.decode(record.encode(container(name, host=host))) for name in ("a", "b"))
     assert first.host.MaskedPaths == ["/proc/kcore"]

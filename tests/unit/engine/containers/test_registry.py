@@ -66,7 +66,7 @@ async def test_committed_changes_survive_and_unsaved_ones_do_not(registry):
     assert not again.get(stored.id).state.paused
 
 
-async def test_what_is_about_to_be_removed_is_saved_without_a_sync(registry, monkeypatch):
+async def test_a_container_about_to_be_removed_is_saved_without_a_sync(registry, monkeypatch):
     unsynced = Mock(wraps=registry._documents.put_unsynced)
     monkeypatch.setattr(Documents, "put_unsynced", unsynced)
     stored = await added(registry)
@@ -102,7 +102,7 @@ async def test_a_removed_container_can_not_be_changed(registry):
     assert (await reopen(registry)).list() == []
 
 
-async def test_users_dont_wait_for_ever_behind_a_start_that_hangs(registry):
+async def test_waiting_for_a_hanging_start_times_out(registry):
     stored = await added(registry)
     async with registry.lock(stored.id):
         with pytest.raises(ContainerBusy, match="still being started or removed"):
@@ -130,7 +130,7 @@ async def test_users_of_an_image_follow_every_change(registry):
     }
 
 
-async def test_many_images_are_asked_for_with_one_look_at_the_containers(registry):
+async def test_usage_of_many_images_is_computed_in_one_pass_over_the_containers(registry):
     for number in range(50):
         await added(registry, f"c{number}")
     registry._records = records = CountingDict(registry._records)

@@ -238,7 +238,7 @@ async def check_all_faults(kinds, command):
 @pytest.mark.parametrize("size", [1, 2, pytest.param(3, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize("first", KINDS)
-async def test_the_invariants_hold_for_every_fault_at_every_point(first, command, size):
+async def test_the_invariants_hold_for_every_failure_at_every_point(first, command, size):
     for others in itertools.product(KINDS, repeat=size - 1):
         await check_all_faults([first, *others], command)
 
@@ -258,7 +258,7 @@ def test_only_some_dependents_wait_until_the_old_container_is_gone(dependent, wa
     assert ("drain plain0" in steps[f"await {dependent}2"].after) == waits
 
 
-def test_a_sharer_that_needs_a_dependent_of_its_owner_is_replaced_separately():
+def test_a_sidecar_that_needs_a_dependent_of_its_owner_is_replaced_separately():
     services = [
         define_service("vpn", TargetAction.REPLACE),
         define_service("agent", TargetAction.REPLACE, owner="vpn"),

@@ -46,7 +46,7 @@ def test_file_that_cannot_be_directives_is_ignored(tmp_path, name, content):
         b"",
     ],
 )
-def test_any_other_misnamed_file_closes_its_site(tmp_path, content):
+def test_any_other_misnamed_file_blocks_its_site(tmp_path, content):
     files = read_directory(tmp_path, "shop.test.ca-bundle", content)
     with pytest.raises(UnusableSnippet, match="is ignored"):
         files.read("shop.test", [], None)

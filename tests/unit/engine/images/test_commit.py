@@ -71,13 +71,13 @@ def test_bad_requests_leave_nothing(engine, commit, container, request_):
     assert len(engine.images.list()) == before
 
 
-def test_the_image_of_the_container_must_be_here(engine, commit, container):
+def test_the_image_of_the_container_must_exist_locally(engine, commit, container):
     engine.images.remove(container.image_id)
     with pytest.raises(NotFound, match="No such image"):
         commit(container)
 
 
-def test_the_requests_configuration_is_completed_by_the_containers():
+def test_the_request_config_is_merged_with_the_container_config():
     container = ImageRunConfig(
         Cmd=["a"],
         User="u",
@@ -99,7 +99,7 @@ def test_the_requests_configuration_is_completed_by_the_containers():
     assert merged.Healthcheck == HealthSpec(Test=["CMD", "x"], Retries=5)
 
 
-def test_an_entrypoint_that_is_given_brings_its_own_command():
+def test_an_explicit_entrypoint_does_not_inherit_the_command():
     container = ImageRunConfig(Entrypoint=["/bin/sh", "-c"], Cmd=["old"])
     merged = merge_configs(ImageRunConfig(Entrypoint=["new"]), container)
     assert (merged.Entrypoint, merged.Cmd) == (["new"], None)
@@ -107,7 +107,7 @@ def test_an_entrypoint_that_is_given_brings_its_own_command():
     assert (merged.Entrypoint, merged.Cmd) == ([], ["run"])
 
 
-def test_a_body_reaches_the_image(commit, container):
+def test_the_request_body_is_applied_to_the_image(commit, container):
     image = commit(container, config=ContainerConfig(Env=["OWN=1"]), changes=["LABEL x=y"])
     assert "OWN=1" in image.spec.config.Env
     assert image.spec.config.Cmd == container.config.Cmd

@@ -33,7 +33,7 @@ def loaded(engine):
     return engine
 
 
-def test_inspect_is_as_dockers(loaded):
+def test_inspect_matches_docker(loaded):
     document = adapt_inspect(API, asyncio.run(loaded.inspector.inspect("example/app:1")))
     expected = golden("inspect")
     for data in (document, expected):
@@ -48,7 +48,7 @@ def test_inspect_is_as_dockers(loaded):
     assert Path(driver["Data"]["UpperDir"]).is_dir()
 
 
-def test_history_is_as_dockers(loaded):
+def test_history_matches_docker(loaded):
     history = to_plain(asyncio.run(loaded.inspector.list_history("other")))
     expected = golden("history")
     for step in expected[1:]:
@@ -56,7 +56,7 @@ def test_history_is_as_dockers(loaded):
     assert history == expected
 
 
-def test_list_is_as_dockers(loaded):
+def test_list_matches_docker(loaded):
     summaries = [adapt_summary(API, item) for item in asyncio.run(loaded.listing.list())]
     expected = golden("list")
     for row in expected:
@@ -74,7 +74,7 @@ def test_versions_differ_in_what_they_show(engine):
     assert adapt_inspect((1, 51), image)["ContainerConfig"]["Volumes"] is None
 
 
-def test_history_names_parents_that_are_here(engine):
+def test_history_names_parents_that_exist_locally(engine):
     base = engine.tag(engine.image(("a", 5)), "base")
     engine.tag(engine.image(None, ("b", 7), parent=base), "app")
     steps = asyncio.run(engine.inspector.list_history("app"))

@@ -27,7 +27,7 @@ def test_intermediate_images_are_shown_only_with_all(engine):
     assert len(names(engine, all_=True)) == 3
 
 
-def test_newest_comes_first_and_members_are_filled(engine):
+def test_newest_comes_first_and_fields_are_filled(engine):
     engine.tag(engine.image(("a", 7), created="2026-01-01T00:00:00Z"), "old")
     new = engine.tag(
         engine.image(("b", 8), created="2026-01-02T00:00:00Z", labels={"k": "v"}), "new"
@@ -60,7 +60,7 @@ def test_reference_filter_narrows_images_and_names(engine):
     assert names(engine, filters={"reference": ("foo",)}) == []
 
 
-def test_a_filter_that_cant_be_is_refused_without_images_too(engine):
+def test_an_invalid_filter_is_refused_even_without_images(engine):
     with pytest.raises(InvalidArgument, match=r"invalid filter 'dangling=\[a\]'"):
         listed(engine, filters={"dangling": ("a",)})
 
@@ -85,7 +85,7 @@ def test_a_malformed_pattern_is_refused(engine, bad):
         *(("docker.io/busybox", False), ("*/*/busybox", False)),
     ],
 )
-def test_patterns_are_gos(engine, pattern, matches):
+def test_patterns_follow_go_syntax(engine, pattern, matches):
     engine.tag(engine.image(("a", 1)), "busybox")
     assert bool(listed(engine, filters={"reference": (pattern,)})) is matches
 
@@ -132,7 +132,7 @@ def test_shared_size_and_containers_are_counted_when_asked(engine):
     assert summaries["app:latest"].Containers == 0
 
 
-def test_older_api_versions_show_what_they_had(engine):
+def test_older_api_versions_return_their_original_fields(engine):
     engine.image(("a", 3))
     (summary,) = listed(engine)
     assert adapt_summary((1, 51), summary)["RepoTags"] == []
@@ -141,7 +141,7 @@ def test_older_api_versions_show_what_they_had(engine):
     assert old["VirtualSize"] == 3
 
 
-def test_steps_of_builds_are_the_caches_own(engine):
+def test_build_step_images_belong_to_the_build_cache(engine):
     config = encode(ImageSpec(architecture="amd64", os="linux", comment="a step"))
     step = engine.images.add(config, (), size_bytes=0, built_here=True)
     assert step.id not in [row.Id for row in listed(engine)]
@@ -165,7 +165,7 @@ def test_an_image_for_several_platforms_is_one_row(engine):
     assert (row.RepoTags, row.Size) == (["both:latest"], 10)
 
 
-def test_more_images_are_no_more_questions(engine, monkeypatch):
+def test_the_query_count_does_not_grow_with_the_number_of_images(engine, monkeypatch):
     asked = []
     query = engine.database.query
     monkeypatch.setattr(engine.database, "query", lambda *args: asked.append(1) or query(*args))

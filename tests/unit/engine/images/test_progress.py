@@ -38,7 +38,7 @@ async def test_a_failure_is_raised_after_what_was_reported():
         await anext(stream)
 
 
-def test_a_slow_reader_gets_the_newest_bar_in_its_place():
+def test_a_slow_reader_gets_only_the_newest_progress_bar_in_order():
     async def work(report):
         for current in range(1, 100):
             report(make_bar("Downloading", "a", current, 100))
@@ -52,7 +52,7 @@ def test_a_slow_reader_gets_the_newest_bar_in_its_place():
     ]
 
 
-async def test_a_reader_that_leaves_cancels_the_work():
+async def test_a_reader_disconnect_cancels_the_work():
     never = asyncio.Future()
 
     async def work(report):
@@ -65,7 +65,7 @@ async def test_a_reader_that_leaves_cancels_the_work():
     assert never.cancelled()
 
 
-def test_bars_are_rationed_but_the_last_one_is_shown():
+def test_progress_bars_are_throttled_but_the_last_one_is_shown():
     sent = []
     now = [0.0]
     bars = ProgressThrottle(sent.append, clock=lambda: now[0])
@@ -89,5 +89,5 @@ def test_bars_are_rationed_but_the_last_one_is_shown():
         (1000000, 1000000, "[==================================================>]      1MB/1MB"),
     ],
 )
-def test_bars_look_as_dockers(current, total, expected):
+def test_progress_bars_match_docker(current, total, expected):
     assert render_bar(current, total) == expected

@@ -24,14 +24,14 @@ def message(engine, name, **options):
     return caught.value.message
 
 
-def test_one_of_several_names_only_goes_away(engine):
+def test_removing_one_of_several_names_only_untags(engine):
     image = engine.tag(engine.image(("a", 10)), "one", "two:x")
     assert remove(engine, "one") == ["one:latest"]
     assert engine.images.get(image.id)
     assert engine.seen() == [("untag", image.id, image.id)]
 
 
-def test_the_last_name_takes_the_image_its_layers_and_nameless_parents_with_it(engine):
+def test_removing_the_last_name_deletes_the_image_its_layers_and_untagged_parents(engine):
     base = engine.tag(engine.image(("base", 10)), "base")
     middle = engine.image(("m", 5), parent=base)
     top = engine.tag(engine.image(None, parent=middle), "app")
@@ -48,7 +48,7 @@ def test_no_prune_keeps_the_parents(engine):
     assert engine.images.get(base.id)
 
 
-def test_by_id_all_names_of_one_repository_go(engine):
+def test_by_id_all_names_of_one_repository_are_removed(engine):
     image = engine.tag(engine.image(("a", 1)), "one")
     engine.images.record_digest("docker.io/library/one", sha256_of(b"m"), image.id)
     records = remove(engine, image.id[7:19])
@@ -95,7 +95,7 @@ def test_by_id_a_running_container_cant_be_forced(engine, force):
     assert engine.images.list_tags(image.id)
 
 
-def test_forcing_the_name_of_a_running_container_only_takes_the_name(engine):
+def test_forced_removal_by_name_only_untags_the_image_of_a_running_container(engine):
     image = engine.tag(engine.image(("a", 1)), "one")
     engine.users.use(image, "c" * 64, running=True)
     assert remove(engine, "one", force=True) == ["one:latest"]
@@ -103,7 +103,7 @@ def test_forcing_the_name_of_a_running_container_only_takes_the_name(engine):
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_images_with_children_stay(engine, force):
+def test_images_with_children_are_retained(engine, force):
     base = engine.image(("a", 1))
     engine.tag(engine.image(None, parent=base), "app")
     assert message(engine, base.id, force=force) == (
@@ -112,7 +112,7 @@ def test_images_with_children_stay(engine, force):
     )
 
 
-def test_digests_of_a_repository_go_with_its_last_tag(engine):
+def test_digests_of_a_repository_are_removed_with_its_last_tag(engine):
     image = engine.tag(engine.image(("a", 1)), "reg.example/x:1", "reg.example/x:2", "other")
     digest = sha256_of(b"m")
     engine.images.record_digest("reg.example/x", digest, image.id)
@@ -151,7 +151,7 @@ def test_a_name_wins_over_an_id_that_begins_like_it(engine):
     assert remove(engine, name) == [f"{name}:latest"]
 
 
-def test_prune_takes_only_nameless_unused_images(engine):
+def test_prune_removes_only_unused_dangling_images(engine):
     named = engine.tag(engine.image(("n", 1)), "named")
     dangling = engine.image(("d", 100))
     used = engine.image(("u", 1000))
@@ -163,7 +163,7 @@ def test_prune_takes_only_nameless_unused_images(engine):
     assert engine.log.list_history(0)[-1].attributes == {"reclaimed": "100"}
 
 
-def test_prune_all_takes_every_image_without_container(engine):
+def test_prune_all_removes_every_image_without_a_container(engine):
     base = engine.tag(engine.image(("n", 1)), "base")
     app = engine.tag(engine.image(("d", 2), parent=base), "app", "app2")
     report = prune(engine, dangling=("false",))
@@ -174,7 +174,7 @@ def test_prune_all_takes_every_image_without_container(engine):
     assert app.id in {i.Deleted for i in report.ImagesDeleted}
 
 
-def test_prune_tells_of_all_in_the_order_in_which_they_go(engine):
+def test_prune_reports_all_images_in_removal_order(engine):
     """Newest first; a layer goes with the last image that has it."""
     years = iter(range(2001, 2010))
 
@@ -207,7 +207,7 @@ def test_prune_tells_of_all_in_the_order_in_which_they_go(engine):
     assert {image.id for image in engine.images.list()} == {base.id, app.id, used.id}
 
 
-def test_prune_takes_images_for_several_platforms_among_others(engine):
+def test_prune_also_removes_multi_platform_images(engine):
     first, arm, amd, last = (engine.image((text, 1)) for text in ("a", "b", "c", "d"))
     engine.tag(first, "first")
     engine.tag(last, "last")
@@ -230,13 +230,13 @@ def test_prune_commits_for_many_images_at_once(engine, monkeypatch):
     assert len(begun) == 2
 
 
-def test_prune_heeds_labels_and_says_nothing_when_there_is_nothing(engine):
+def test_prune_honors_label_filters_and_reports_nothing_if_nothing_matches(engine):
     keep = engine.image(("k", 1), labels={"keep": "1"})
     assert prune(engine, **{"label!": ("keep",)}).ImagesDeleted is None
     assert prune(engine, label=("keep=1",)).ImagesDeleted[0].Deleted == keep.id
 
 
-def test_prune_leaves_what_the_build_cache_has(engine):
+def test_prune_keeps_images_of_the_build_cache(engine):
     """Of the steps below an old result, too; what no build finds any more goes."""
 
     def add(text, parent=None):

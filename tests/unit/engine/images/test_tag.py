@@ -9,7 +9,7 @@ def tag(engine, *arguments):
     asyncio.run(engine.tagger.tag(*arguments))
 
 
-def test_a_name_is_given_and_moves(engine):
+def test_a_tag_is_created_and_can_be_moved(engine):
     first = engine.tag(engine.image(("a", 1)), "one")
     two = engine.image(("b", 1))
     tag(engine, "one", "new/name", "v")

@@ -86,7 +86,7 @@ def test_bad_imports_leave_nothing(engine, data, options):
     assert [p.name for p in (engine.root / "snapshots").iterdir()] == ["empty"]
 
 
-def test_a_bad_change_is_named(engine):
+def test_a_bad_change_is_reported(engine):
     with pytest.raises(InvalidArgument, match=r"^RUN is not a valid change command$"):
         import_(engine, make_tar(FILES), changes=["RUN x"])
 
@@ -115,7 +115,7 @@ def test_names_without_tag_save_all_tags_and_ids_none(engine):
     assert load(engine, data) == [{"stream": f"Loaded image ID: {image.id}\n"}]
 
 
-def test_a_name_that_moves_is_told(engine):
+def test_a_moved_tag_is_reported(engine):
     old = import_(engine, make_tar(FILES), repo="x")
     data = save(engine, "x")
     new = import_(engine, make_tar({"other": b"z"}), repo="x")
@@ -146,7 +146,7 @@ def test_a_foreign_archive_is_an_error_object(engine, data):
 
 
 @pytest.mark.parametrize("name", ["nosuch", "nosuch:tag", "sha256:" + "0" * 64])
-def test_saving_what_isnt_there(engine, name):
+def test_saving_a_missing_image(engine, name):
     with pytest.raises(NotFound, match=f"No such image: {name}"):
         save(engine, name)
 
@@ -174,7 +174,7 @@ class Served:
             return port, [item async for item in items]
 
 
-def test_import_of_a_url_shows_how_far_it_is(engine):
+def test_import_of_a_url_shows_progress(engine):
     data = make_tar(FILES, compression="gz")
     port, items = asyncio.run(
         Served(f"200 OK\r\nContent-Length: {len(data)}", data).import_(engine, repo="imp")

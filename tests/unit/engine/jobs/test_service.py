@@ -143,7 +143,7 @@ async def world(database):
 
 
 @pytest.mark.parametrize(("policy", "fires"), [("forbid", [10, 40]), ("queue", [10, 20, 40])])
-async def test_a_fire_during_a_run_is_dropped_or_queued(world, policy, fires):
+async def test_a_trigger_during_a_run_is_dropped_or_queued(world, policy, fires):
     await world.add(every_ten_minutes(concurrency=policy))
     for minute in (9, 10, 20, 35):
         await world.go_to(minute)
@@ -154,7 +154,7 @@ async def test_a_fire_during_a_run_is_dropped_or_queued(world, policy, fires):
 
 
 @pytest.mark.parametrize(("policy", "fires"), [("", [10, 60]), ("skip", [60])])
-async def test_fires_during_downtime_run_once_or_never(world, policy, fires):
+async def test_triggers_missed_during_downtime_run_once_or_never(world, policy, fires):
     await world.add(every_ten_minutes(missed_fires=policy))
     await world.restart(55)
     await world.exit()
@@ -162,7 +162,7 @@ async def test_fires_during_downtime_run_once_or_never(world, policy, fires):
     assert await world.list_fires() == fires
 
 
-async def test_pausing_drops_a_queued_fire_and_resuming_makes_up_for_nothing(world):
+async def test_pausing_drops_a_queued_trigger_and_resuming_does_not_catch_up(world):
     await world.add(every_ten_minutes(concurrency="queue"))
     await world.go_to(10)
     await world.go_to(25)
@@ -174,7 +174,7 @@ async def test_pausing_drops_a_queued_fire_and_resuming_makes_up_for_nothing(wor
     assert (await world.jobs.inspect(JOB)).job.next_fire_at_nano == 50 * MINUTE
 
 
-async def test_a_rescheduled_run_replaces_the_next_fire(world):
+async def test_a_rescheduled_run_replaces_the_next_trigger(world):
     await world.add(every_ten_minutes())
     await world.run_once(0, reschedule=True)
     assert (await world.jobs.inspect(JOB)).job.next_fire_at_nano == 20 * MINUTE
@@ -211,7 +211,7 @@ async def test_a_run_whose_container_never_started_fails_after_a_restart(world):
     assert list(world.containers) == [run.container_id]
 
 
-async def test_an_outcome_is_recorded_once_the_disk_has_room(world):
+async def test_an_outcome_is_recorded_once_the_disk_has_free_space(world):
     await world.add(make_spec(remove_on_failure=True))
     await world.run_once()
     world.is_full = True
@@ -222,7 +222,7 @@ async def test_an_outcome_is_recorded_once_the_disk_has_room(world):
     assert (run.state, run.exit_code.value, run.container_gone) == ("failed", 7, True)
 
 
-async def test_old_runs_are_deleted_with_their_containers_and_pages_say_so(world):
+async def test_old_runs_are_deleted_with_their_containers_and_pagination_reports_it(world):
     await world.add(make_spec(run_history_limit=3))
     for _ in range(3):
         await world.run_once(0)
@@ -253,7 +253,7 @@ async def test_removing_cancels_the_run_and_keeps_what_was_asked_for(world, remo
     assert not world.containers
 
 
-async def test_only_so_many_removed_jobs_keep_their_runs(world, monkeypatch):
+async def test_a_limited_number_of_removed_jobs_keep_their_runs(world, monkeypatch):
     monkeypatch.setattr(store, "MAX_RETAINED_HISTORIES", 2)
     for minute in range(2, 8):
         await world.jobs.create_and_run(jobs.NewJob("", make_spec()))
@@ -281,7 +281,7 @@ async def test_jobs_are_filtered(world, wanted, names):
     assert [job.name for job in listed.jobs] == names
 
 
-async def test_creating_again_needs_a_spec_that_means_the_same(world):
+async def test_creating_again_needs_an_equivalent_spec(world):
     assert (await world.add(make_spec())).created
     same = JobSpec(b'{"Tty":false, "Image": "busybox"}', JobTrigger(manual=True), {}, 0)
     assert not (await world.add(same)).created
@@ -323,7 +323,7 @@ async def test_a_schedule_follows_the_corrected_clock(world, meanwhile):
     assert (await world.list_runs())[-1].trigger.fired_at_nano == 10 * MINUTE
 
 
-async def test_a_run_in_place_of_the_next_is_no_wrong_clock(world):
+async def test_a_rescheduled_run_is_not_mistaken_for_clock_skew(world):
     await world.add(make_spec(trigger=JobTrigger(schedule=JobSchedule("0 23 * * *"))))
     await world.run_once(0, reschedule=True)
     await world.go_to(23 * 60)
@@ -331,7 +331,7 @@ async def test_a_run_in_place_of_the_next_is_no_wrong_clock(world):
 
 
 @pytest.mark.parametrize("ahead", [-1000, 1000])
-async def test_a_timeout_ignores_the_time_of_day(world, ahead):
+async def test_a_timeout_ignores_wall_clock_changes(world, ahead):
     await world.add(make_spec(timeout_seconds=600))
     await world.go_to(2000)
     await world.run_once()

@@ -13,7 +13,9 @@ PASSING = container(host=HostSettings(AutoRemove=True))
 
 
 @pytest.mark.parametrize(("removed", "client"), [(ORDINARY, "ann"), (HALF, "ann"), (PASSING, "")])
-def test_anonymous_volumes_go_to_the_trash_also_with_a_hidden_half(shared, removed, client):
+def test_anonymous_volumes_go_to_the_trash_also_with_a_hidden_update_container(
+    shared, removed, client
+):
     keeper = TrashKeeper(**shared, trash=None, volumes=None)
     with removing_for("ann"), keeper.retain_volumes(removed):
         assert find_client({}) == client

@@ -42,7 +42,7 @@ def dump(engine):
     return [sorted(engine.database.query(f"SELECT * FROM {table}")) for table in tables]
 
 
-async def test_a_pruned_image_counts_with_its_last_entry_and_goes_with_it(engine):
+async def test_a_pruned_image_is_counted_and_deleted_with_its_last_entry(engine):
     image = await engine.add("app:1", {"file": bytes(100_000)})
     first, last = [await remove_container(engine, name, image) for name in ("first", "last")]
     assert (await engine.pruner.prune(ALL)).SpaceReclaimed == 100_000
@@ -56,7 +56,7 @@ async def test_a_pruned_image_counts_with_its_last_entry_and_goes_with_it(engine
     assert not any(engine.leftovers().values())
 
 
-async def test_a_tag_that_was_given_again_stays_where_it_is(engine):
+async def test_a_reassigned_tag_is_not_moved_back(engine):
     old = engine.tag(await engine.add("app:1", {"file": b"old"}), "also")
     entry = await remove_container(engine, "web", old)
     await engine.pruner.prune(ALL)
@@ -67,7 +67,7 @@ async def test_a_tag_that_was_given_again_stays_where_it_is(engine):
 
 
 @pytest.mark.parametrize("needed", [0, 1])
-async def test_all_platforms_come_back_with_names_and_digests(engine, needed):
+async def test_all_platforms_are_restored_with_names_and_digests(engine, needed):
     images = [engine.image((text, 1)) for text in "ab"]
     members = {sha256_of(image.id.encode()): image.id for image in images}
     top = engine.content.put(b"{}").digest
@@ -94,7 +94,7 @@ async def test_names_survive_a_prune_in_two_rounds(engine):
     assert engine.images.resolve("base").tagged_ns > 0
 
 
-async def test_rmi_is_final_for_an_image_that_was_pruned_and_came_again(engine):
+async def test_rmi_is_final_for_an_image_that_was_pruned_and_added_again(engine):
     await remove_container(engine, "web", engine.tag(engine.image(("a", 1)), "app"))
     await engine.pruner.prune(ALL)
     engine.tag(engine.image(("a", 1)), "app")
@@ -103,7 +103,7 @@ async def test_rmi_is_final_for_an_image_that_was_pruned_and_came_again(engine):
     assert not any(engine.leftovers().values())
 
 
-async def test_older_images_of_the_history_stay_as_far_as_they_fit(engine):
+async def test_older_images_of_the_history_are_retained_as_far_as_they_fit(engine):
     images = [await engine.add(f"app:{ago}", {str(ago): bytes(100_000)}) for ago in range(4)]
     engine.spared.map_replaced = lambda: {image.id: ago for ago, image in enumerate(images)}
     for max_bytes, kept in ((500_000, 3), (0, 1)):
@@ -113,7 +113,7 @@ async def test_older_images_of_the_history_stay_as_far_as_they_fit(engine):
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_a_removal_frees_exactly_what_a_whole_collection_would(engine, seed):
+async def test_a_removal_frees_exactly_what_a_full_garbage_collection_would(engine, seed):
     chance = random.Random(seed)
     for _ in range(50):
         images = engine.images.list()

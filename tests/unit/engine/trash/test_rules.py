@@ -34,12 +34,12 @@ def list_surplus(entries, sizes, images=None, since_s=0):
     return names(surplus)
 
 
-def test_the_oldest_are_surplus_but_not_the_last_commands_nor_an_oversized_one():
+def test_the_oldest_entries_are_evicted_except_last_command_and_oversized_entries():
     entries = [entry(at, f"pid:{min(at, 4)}") for at in range(6)]
     assert list_surplus(entries, [99, 99, 5, 0, 6, 6], since_s=1) == [2, 0]
 
 
-def test_a_client_that_stays_is_held_to_the_limits():
+def test_limits_apply_to_a_long_lived_client():
     pausing = [entry(at, "pid:1") for at in range(0, 15, 3)]
     assert list_surplus(pausing, [5] * 5) == [6, 3, 0]
     creating = [entry(at, "pid:1", created=at) for at in range(5)]
@@ -48,25 +48,25 @@ def test_a_client_that_stays_is_held_to_the_limits():
     assert list_surplus(endless, [0] * len(endless)) == [0]
 
 
-def test_pruned_images_count_once_and_are_never_spared():
+def test_pruned_images_count_once_and_are_never_exempt_from_eviction():
     entries = [entry(at, "pid:1", "container") for at in range(4)]
     images = {"0": {"other": 4}, "1": {"base": 6, "own": 1}, "2": {"base": 6}, "3": {"huge": 11}}
     assert list_surplus(entries, [0] * 4, images) == [3, 0]
 
 
-def test_undo_passes_over_what_made_way_for_it():
+def test_undo_skips_entries_that_an_undo_displaced():
     entries = [entry(0, "pid:1"), entry(1, rules.REPLACED_CLIENT)]
     assert names(rules.list_last_command(entries)) == [0]
 
 
-def test_many_containers_push_out_no_volume():
+def test_many_containers_evict_no_volume():
     many = [entry(at, f"pid:{at}", "container") for at in range(1, rules.MAX_ENTRIES_PER_KIND + 2)]
     assert names(rules.list_evictable([entry(0, "x"), *many], {}, {}, since_ns=0, max_bytes=1)) == [
         1
     ]
 
 
-def test_only_a_clients_removals_of_lasting_objects_are_kept():
+def test_only_client_removals_of_persistent_objects_are_kept():
     assert rules.find_client({}) == ""
     with rules.removing_for("pid:1"):
         assert rules.find_client({"a": "b"}) == "pid:1"

@@ -10,7 +10,7 @@ from sampan.store.storage import Stores
 
 
 @pytest.mark.parametrize(("needed", "left"), [(0, "abc"), (2, "c"), (4, "")])
-async def test_work_that_finds_the_disk_full_goes_on_while_the_trash_can_give_way(needed, left):
+async def test_work_on_a_full_disk_continues_while_the_trash_can_free_space(needed, left):
     entries = [Mock(id=name, images=()) for name in "abc"]
     disk = Mock(free=0, taken=0)
 

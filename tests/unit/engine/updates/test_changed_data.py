@@ -23,7 +23,7 @@ async def test_the_snapshots_of_an_open_problem_do_not_expire(shared):
 
 
 @pytest.mark.parametrize("later", list(DataResult))
-def test_the_snapshot_from_before_the_first_failure_counts(later):
+def test_the_snapshot_from_before_the_first_failure_is_used(later):
     first = make(DataResult.CHANGED, "first")
     assert merge_outcomes([first], [make(later, "second")]) == [first]
     assert merge_outcomes([first], []) == [first]

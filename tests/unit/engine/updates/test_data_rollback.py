@@ -40,7 +40,7 @@ def rollback(shared):
     return DataRollback(**shared, data=data, copier=copier, replacer=replacer)
 
 
-async def test_no_container_starts_on_half_restored_data(rollback, registry):
+async def test_no_container_starts_on_partially_restored_data(rollback, registry):
     web = container("web", mounts=MOUNTS)
     cron = container("cron", mounts=MOUNTS)
     await registry.add(web, cron)
@@ -56,14 +56,16 @@ async def test_no_container_starts_on_half_restored_data(rollback, registry):
     assert not rollback.claims.is_blocked(web)
 
 
-async def test_a_stranger_that_runs_is_named_also_by_a_dry_run(rollback, registry):
+async def test_another_running_container_on_the_data_is_reported_also_by_a_dry_run(
+    rollback, registry
+):
     web = container("web", mounts=MOUNTS)
     await registry.add(web, container("cron", state=RunState(pid=7), mounts=MOUNTS))
     with pytest.raises(DataInUse, match="cron"):
         await rollback.roll_back("site", DataRollbackRequest(Changes={web.id: 1}, DryRun=True))
 
 
-async def test_of_two_changes_the_earlier_ones_snapshot_counts(rollback, registry):
+async def test_the_snapshot_of_the_earlier_of_two_changes_is_used(rollback, registry):
     web = container("web", mounts=MOUNTS)
     worker = container("worker", mounts=MOUNTS)
     await registry.add(web, worker)
@@ -86,7 +88,7 @@ async def test_a_printed_command_leaves_the_snapshot_of_a_dependencys_update_alo
     )
 
 
-async def test_one_service_that_stays_unready_keeps_no_other_stopped(rollback, registry):
+async def test_an_unready_service_does_not_keep_other_services_stopped(rollback, registry):
     stopped = RunState(manually_stopped=True)
     members = [container(name, state=stopped, mounts=MOUNTS) for name in ("web", "worker")]
     await registry.add(*members)

@@ -14,7 +14,7 @@ from unit.engine.containers.samples import container
 
 
 @pytest.mark.parametrize("is_heir", [True, False])
-async def test_a_history_that_was_kept_by_name_goes_only_to_an_updated_container(
+async def test_a_history_stored_by_name_is_inherited_only_by_an_updated_container(
     shared, registry, database, is_heir
 ):
     request = CreateRequest(Image="wiki")

@@ -40,7 +40,7 @@ def test_a_container_gets_at_least_its_health_checks_time(timeout, check, expect
         ({}, {"NetworkMode": "container:vpn"}, False, "it uses another container's network"),
     ],
 )
-def test_a_pause_has_its_reason(settings, host, has_common_data, why):
+def test_a_stop_first_update_reports_its_reason(settings, host, has_common_data, why):
     old = container(state=RunState(pid=7, started_ns=1))
     new = container(host=HostSettings(**host))
     policy = read_policy({f"org.sampan.update.{key}": text for key, text in settings.items()})
@@ -57,7 +57,7 @@ def test_a_pause_has_its_reason(settings, host, has_common_data, why):
         ("/dev/net/tun", ""),
     ],
 )
-def test_two_versions_share_only_devices_that_are_made_for_it(path, why):
+def test_two_versions_share_only_shareable_devices(path, why):
     host = HostSettings(Devices=[DeviceMapping(PathOnHost=path)])
     old = container(state=RunState(pid=7, started_ns=1), host=host)
     new = container(host=host)

@@ -58,7 +58,7 @@ def has_snapshot(file):
     return (file.parent.with_name("_snapshots") / SNAPSHOT).exists()
 
 
-async def test_a_volume_without_other_writers_goes_back(fail, file):
+async def test_a_volume_without_other_writers_is_reverted(fail, file):
     assert (await fail()).Result is DataResult.REVERTED
     assert (file.read_text(), has_snapshot(file)) == ("old", False)
 
@@ -72,19 +72,19 @@ async def test_a_known_or_unknown_writer_keeps_data_and_snapshot(fail, file, oth
     assert (file.read_text(), has_snapshot(file)) == ("migrated", True)
 
 
-async def test_nothing_goes_back_once_the_watch_is_gone_with_its_record(fail, file, registry):
+async def test_nothing_is_reverted_once_the_watch_and_its_record_are_gone(fail, file, registry):
     outcome = await fail(lambda new: registry.remove(new.id))
     assert (outcome.Result, file.read_text()) == (DataResult.CHANGED, "migrated")
 
 
-async def test_nothing_goes_back_under_a_running_writer(fail, file, registry):
+async def test_nothing_is_reverted_while_a_writer_is_running(fail, file, registry):
     point = MountPoint("bind", "/d", source=str(file.parent.parent))
     writer = container("agent", state=RunState(pid=7), mounts=(point,))
     outcome = await fail(lambda _: registry.add(writer))
     assert (outcome.Why, file.read_text()) == ("agent may also write to it", "migrated")
 
 
-async def test_a_way_back_that_a_crash_broke_off_is_named_if_it_cannot_go_on(fail, data, file):
+async def test_a_revert_interrupted_by_a_crash_is_reported_if_it_cannot_resume(fail, data, file):
     async def crash(_new):
         stored = data.get_snapshots(await data.claims.users.resolve_source(volume="db")).stored
         stored.add(SNAPSHOT.replace("before-update", "replaced"), data.store.create_draft())

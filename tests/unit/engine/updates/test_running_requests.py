@@ -37,7 +37,7 @@ def test_a_request_that_follows_the_handshake_at_once_awaits_its_answer():
         (connection(180, 9000, is_answer_due=True), True, False),  # a second request, or a pong
     ],
 )
-def test_the_counters_tell_which_connections_may_carry_a_request(seen, direct, proxied):
+def test_the_counters_show_which_connections_may_carry_a_request(seen, direct, proxied):
     assert may_carry_request(seen, is_proxied=False) is direct
     assert may_carry_request(seen, is_proxied=True) is proxied
 

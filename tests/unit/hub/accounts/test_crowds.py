@@ -12,7 +12,7 @@ from sampan.hub.accounts.throttle import ACCOUNT_FAILURE_THRESHOLD, TooManyAttem
 from unit.hub.whole import PASSWORD
 
 
-def test_guesses_side_by_side_are_counted_like_others(harbour, monkeypatch):
+def test_concurrent_password_guesses_are_counted_like_sequential_ones(harbour, monkeypatch):
     logins = harbour.services.logins
     looked = []
     ready = threading.Barrier(12)
@@ -33,7 +33,7 @@ def test_guesses_side_by_side_are_counted_like_others(harbour, monkeypatch):
     assert len(looked) == ACCOUNT_FAILURE_THRESHOLD
 
 
-def test_right_ones_side_by_side_are_all_let_in(harbour):
+def test_concurrent_valid_logins_all_succeed(harbour):
     def enter(_):
         return harbour.services.logins.authenticate(LoginAttempt("bob", PASSWORD, "192.0.2.2")).name
 
@@ -41,7 +41,7 @@ def test_right_ones_side_by_side_are_all_let_in(harbour):
         assert set(pool.map(enter, range(12))) == {"bob"}
 
 
-def test_a_crowd_that_logs_in_doesn_t_keep_others_waiting(harbour):
+def test_many_concurrent_logins_do_not_block_other_requests(harbour):
     room = harbour.services.passwords._semaphore
     with ThreadPoolExecutor(20) as pool, ExitStack() as hashing:
         for _ in range(MAX_CONCURRENT_HASHES):  # hashing takes for ever

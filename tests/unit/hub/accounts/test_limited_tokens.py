@@ -28,7 +28,7 @@ def may(hub, who, secret, path):
     return " ".join(action for action, answer in tried.items() if answer.status != 401)
 
 
-def test_an_organisation_s_token_outlives_its_maker(harbour, yard):
+def test_an_organisation_token_outlives_its_creator(harbour, yard):
     harbour.user("leaver")
     yard.put("/v2/orgs/yard/members/leaver", role="owner")
     given = [resource("yard/boat", "pull", "push"), resource("yard/o*", "pull")]
@@ -58,7 +58,7 @@ def test_an_organisation_s_token_outlives_its_maker(harbour, yard):
     assert yard.get(place).status == 404
 
 
-def test_only_owners_make_them_and_only_for_its_repositories(harbour, yard):
+def test_only_owners_create_organisation_tokens_and_only_for_its_repositories(harbour, yard):
     wanted = {"label": "x", "resources": [resource("yard/*", "pull")]}
     for name in ("edith", "max", "eve"):
         refused = Tool(harbour, name).post("/v2/orgs/yard/access-tokens", **wanted)
@@ -74,7 +74,7 @@ def test_only_owners_make_them_and_only_for_its_repositories(harbour, yard):
         assert refused.status == 400, bad
 
 
-def test_a_person_s_token_for_one_repository(harbour, yard):
+def test_a_personal_token_for_one_repository(harbour, yard):
     made = yard.make_token("repo:write", repositories=["alice/diary"]).json
     assert made["repositories"] == ["alice/diary"]
     assert may(harbour, "alice", made["token"], "alice/diary") == "pull push"
@@ -90,7 +90,7 @@ def test_a_person_s_token_for_one_repository(harbour, yard):
     assert yard.make_token("repo:admin", repositories=["alice/diary"]).status == 400
 
 
-def test_on_pages_and_by_command_line(harbour, yard, capsys):
+def test_tokens_are_managed_in_the_web_ui_and_the_cli(harbour, yard, capsys):
     alice = Visitor(harbour, "alice")
     reading = {"scope": "repo:read", "life": "30"}
     assert "smp_oat_" in alice.submit(

@@ -62,7 +62,7 @@ def test_matrix(who, private):
 
 @pytest.mark.parametrize("who", MATRIX)
 @pytest.mark.parametrize("private", [True, False])
-def test_what_does_not_exist_gives_no_right_but_creation(who, private):
+def test_a_missing_repository_grants_no_permission_except_creation(who, private):
     standing = known(private=private, exists=False, **MATRIX[who][0])
     for right in RIGHTS:
         decision = decide(standing, right)

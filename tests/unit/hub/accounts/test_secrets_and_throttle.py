@@ -31,7 +31,7 @@ def test_a_password_matches_its_own_hash_only():
     assert not passwords.verify("no hash at all", "x")
 
 
-def test_a_password_without_memory_to_check_it_is_not_a_wrong_one():
+def test_out_of_memory_in_a_password_check_is_not_a_wrong_password():
     """In a process of its own, which gets no more memory."""
     script = """
 import resource
@@ -48,7 +48,7 @@ for work in (lambda: passwords.verify(hashed, "correct horse"), lambda: password
     assert subprocess.check_output([sys.executable, "-c", script]) == b"no room\nno room\n"
 
 
-def test_an_older_cost_is_noticed():
+def test_an_outdated_hash_cost_is_detected():
     assert Passwords().needs_rehash(CHEAP.hash("x"))
     assert not Passwords(CHEAP).needs_rehash(CHEAP.hash("x"))
 

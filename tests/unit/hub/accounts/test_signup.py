@@ -35,7 +35,7 @@ def test_a_network_of_ipv6_is_one_address():
     assert make_address_key("") == ""
 
 
-def test_a_form_sent_too_often_is_told_to_wait(tmp_path):
+def test_a_form_sent_too_often_is_rate_limited(tmp_path):
     with WholeHub(tmp_path, sign_ups_per_hour=2) as hub:
         for name in ("carol", "dave"):
             visitor = Visitor(hub)
@@ -88,7 +88,7 @@ def test_one_private_repository_on_the_plan(small):
     assert alice.patch(path + "open/privacy", is_private=True).status == 200
 
 
-def test_a_push_never_makes_a_public_one_instead(small):
+def test_a_push_never_falls_back_to_creating_a_public_repository(small):
     Visitor(small, "alice").submit("/settings", visibility="private")
     small.push("alice/one", "1", who="alice")
     answer = small.docker("alice/two", "alice").begin()
@@ -97,7 +97,7 @@ def test_a_push_never_makes_a_public_one_instead(small):
     assert Tool(small, "alice").get("/v2/repositories/alice/two").status == 404
 
 
-def test_the_account_s_page_shows_what_is_held(small, tmp_path, capsys):
+def test_the_account_page_shows_the_usage(small, tmp_path, capsys):
     small.push("alice/app", "1", who="alice", layer=b"x" * 2_000_000)
     visitor = Visitor(small, "alice")
     assert "2.0 MB of 5.0 MB" in visitor.open("/settings")

@@ -26,7 +26,7 @@ def token(harbour):
         (update(accounts).values(is_active=False), "the account dan is disabled"),
     ],
 )
-def test_a_token_that_was_right_once_is_refused_with_the_reason(harbour, token, change, reason):
+def test_a_previously_valid_token_is_refused_with_the_reason(harbour, token, change, reason):
     harbour.execute(change)
     assert harbour.knock("dan", token).json["details"].startswith(reason)
     for name, secret in (("somebody", token), ("dan", token + "x")):

@@ -69,7 +69,7 @@ def test_a_registry_token_carries_its_grants(signer):
     assert claims.grants == (GRANT,)
 
 
-def test_tokens_of_one_kind_are_no_tokens_of_another(signer):
+def test_a_token_of_one_kind_is_not_valid_as_another_kind(signer):
     registry = signer.sign_registry_token("alice", "hub:5000", [GRANT])
     api = signer.sign_api_token("alice", scope=None, stamp="s")
     refresh = signer.sign_refresh_token("alice", scope="repo:read", stamp="s")
@@ -87,7 +87,7 @@ def test_tokens_of_one_kind_are_no_tokens_of_another(signer):
                 check(token)
 
 
-def test_times(signer):
+def test_token_validity_period(signer):
     token = signer.sign_registry_token("alice", "hub", [GRANT])
     clock = signer._clock
     api = signer.sign_api_token("alice", scope=None, stamp="")
@@ -155,7 +155,7 @@ def test_the_key_is_made_once_and_private(tmp_path):
         Signer(load_or_create_key(tmp_path / "other.pem")).verify_registry_token(token, "hub")
 
 
-def test_a_damaged_key_is_no_reason_for_a_new_one(tmp_path):
+def test_a_damaged_key_is_not_regenerated(tmp_path):
     path = tmp_path / "token-key.pem"
     path.write_text("garbage")
     with pytest.raises(DataLoss):

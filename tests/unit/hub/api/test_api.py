@@ -20,7 +20,7 @@ tag_status tag_last_pulled tag_last_pushed media_type content_type digest
 """
 
 
-def test_login_answers_as_docker_s_hub(harbour):
+def test_the_login_response_matches_docker_hub(harbour):
     nobody = Tool(harbour)
     wrong = nobody.post("/v2/users/login/", username="alice", password="wrong-one")
     assert wrong.status == 401
@@ -35,7 +35,7 @@ def test_login_answers_as_docker_s_hub(harbour):
     assert harbour.post("/v2/users/login", b"{nonsense").status == 400
 
 
-def test_a_repository_s_life(harbour, alice, eve):
+def test_repository_lifecycle(harbour, alice, eve):
     texts = {"description": "A shelf", "full_description": "# Shelf"}
     made = alice.post(
         "/v2/repositories/", namespace="alice", name="shelf", is_private=True, **texts
@@ -72,7 +72,7 @@ def test_bad_repository_names(alice, name):
     assert alice.post("/v2/repositories", namespace="alice", name=name).status == 400
 
 
-def test_whose_namespace(harbour, alice, eve):
+def test_namespace_ownership(harbour, alice, eve):
     assert eve.post("/v2/repositories", namespace="alice", name="x").status == 403
     assert eve.post("/v2/repositories", namespace="ghost", name="x").status == 404
     edith = Tool(harbour, "edith")
@@ -208,7 +208,7 @@ def test_organisations(harbour, alice, eve):
     assert owner.delete("/v2/orgs/yard/members/eve").status == 204
 
 
-def test_what_is_not_built_says_so(alice):
+def test_unimplemented_endpoints_are_reported(alice):
     for answer in (alice.get("/v2/scim/2.0/Users"), alice.put("/v2/orgs/yard/settings")):
         assert (answer.status, "not supported" in answer.json["detail"]) == (501, True)
 
@@ -234,7 +234,7 @@ def test_openapi_describes_every_path(harbour):
     assert body["application/json"]["schema"]["required"] == ["org", "invitees"]
 
 
-def test_forms_do_as_well_as_json(harbour):
+def test_form_bodies_are_accepted_like_json(harbour):
     """`curl -d username=...`, and `--data-urlencode full_description@README.md`."""
 
     def call(method, path, header="", **fields):
@@ -250,7 +250,7 @@ def test_forms_do_as_well_as_json(harbour):
     assert call("POST", "/v2/repositories/", header, name="x", is_private="maybe").status == 400
 
 
-def test_what_isn_t_there_is_said_in_json(harbour):
+def test_not_found_errors_are_json(harbour):
     for method, path in (("POST", "/v2/orgs"), ("GET", "/v2/users/a/b/c"), ("PUT", "/v2/user")):
         answer = harbour.call(method, path)
         assert (answer.status, answer.json["detail"]) == (404, f"there is no {method} {path} here")

@@ -20,7 +20,7 @@ def short(harbour, alice):
     return Tool(harbour, "alice", made["token"]), made
 
 
-def test_a_token_that_ends_makes_none_that_outlives_it(short):
+def test_an_expiring_token_cannot_create_a_longer_lived_token(short):
     tool, own = short
     for wanted in (2, 400):
         refused = tool.make_token("repo:read", expires_at=_in_days(wanted))
@@ -33,7 +33,7 @@ def test_a_token_that_ends_makes_none_that_outlives_it(short):
         assert made.json["expires_at"] == own["expires_at"], "without an end: the maker's"
 
 
-def test_nor_by_basic_credentials_nor_by_one_that_it_made(harbour, alice, short):
+def test_the_expiry_limit_also_applies_to_basic_auth_and_derived_tokens(harbour, alice, short):
     tool, own = short
     child = tool.make_token("repo:admin", "c").json["token"]
     body = b'{"token_label": "x", "scopes": ["repo:admin"]}'
@@ -42,7 +42,7 @@ def test_nor_by_basic_credentials_nor_by_one_that_it_made(harbour, alice, short)
         assert answer.json["expires_at"] == own["expires_at"]
 
 
-def test_it_switches_none_on_that_outlives_it(alice, short):
+def test_an_expiring_token_cannot_enable_a_longer_lived_token(alice, short):
     tool, _ = short
     lasting = alice.make_token("repo:read", "old").json["uuid"]
     path = f"{TOKENS}/{lasting}"
@@ -63,7 +63,7 @@ def _line(harbour, alice):
     return [token["uuid"] for token in made], [token["token"] for token in made], maker
 
 
-def test_what_a_token_made_is_revoked_with_it(harbour, alice):
+def test_derived_tokens_are_revoked_with_their_parent(harbour, alice):
     ids, secrets, last = _line(harbour, alice)
     assert [harbour.knock("alice", secret, "/v2/").status for secret in secrets] == [200, 200, 200]
     assert alice.delete(f"{TOKENS}/{ids[0]}").status == 204
@@ -72,7 +72,7 @@ def test_what_a_token_made_is_revoked_with_it(harbour, alice):
     assert alice.get(f"{TOKENS}/{ids[2]}").status == 404
 
 
-def test_what_a_token_made_is_switched_off_with_it(harbour, alice):
+def test_derived_tokens_are_disabled_with_their_parent(harbour, alice):
     ids, _, last = _line(harbour, alice)
 
     def switch(on):
@@ -85,7 +85,7 @@ def test_what_a_token_made_is_switched_off_with_it(harbour, alice):
 
 
 @pytest.mark.parametrize("scope", ["repo:public_read", "repo:read"])
-def test_a_token_that_reads_leaves_no_star(harbour, alice, scope):
+def test_a_read_only_token_cannot_star_a_repository(harbour, alice, scope):
     harbour.push("bob/lighthouse", "latest", who="bob")
     secret = alice.make_token(scope, "r").json["token"]
     reader = Tool(harbour, "alice", secret)

@@ -30,7 +30,7 @@ def test_a_push_by_token_and_its_removal(harbour, alice):
     assert alice.get("/v2/auditlogs/alice?from=soon").status == 400
 
 
-def test_actions_are_listed_and_strangers_see_nothing(harbour, alice, eve):
+def test_actions_are_listed_and_unauthorized_users_see_nothing(harbour, alice, eve):
     actions = alice.get("/v2/auditlogs/alice/actions").json["actions"]
     pushed = {"name": "tag.push", "label": "Tag pushed", "description": "Tag pushed events"}
     assert pushed in actions["repo"]["actions"]
@@ -53,7 +53,7 @@ def test_sign_ins_and_failed_ones(harbour, capsys):
     assert lines(harbour, capsys, "--action", "repo.rename") == []
 
 
-def test_settings_are_in_it_and_secrets_are_not(harbour, alice, capsys):
+def test_settings_are_logged_and_secrets_are_not(harbour, alice, capsys):
     alice.post("/v2/repositories/", namespace="alice", name="kept", is_private=True)
     alice.patch("/v2/repositories/alice/kept", is_private=False, description="new")
     alice.put("/v2/orgs/yard/members/bob", role="editor")
@@ -69,7 +69,7 @@ def test_settings_are_in_it_and_secrets_are_not(harbour, alice, capsys):
     assert token["token"] not in json.dumps(entries)
 
 
-def test_on_pages(harbour):
+def test_the_audit_log_is_shown_in_the_web_ui(harbour):
     root = Visitor(harbour, "root-admin")
     assert "signed in" in root.open("/admin/audit?action=user.login&actor=root-admin")
     assert "127.0.0.1" in root.page
@@ -83,7 +83,7 @@ def test_on_pages(harbour):
     assert Visitor(harbour, "eve").open("/u/yard/activity").status == 403
 
 
-def test_who_takes_a_name_over_does_not_see_what_was_before(harbour):
+def test_the_new_owner_of_a_name_does_not_see_earlier_entries(harbour):
     harbour.user("shared")
     Tool(harbour, "shared")
     harbour.write(users.remove, "shared")

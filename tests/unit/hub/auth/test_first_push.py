@@ -7,7 +7,7 @@ from unit.hub.running import digest_of, index_of
 from unit.hub.whole import Tool, Visitor, WholeHub, basic
 
 
-def test_a_repository_is_made_as_its_owner_wants_even_by_an_empty_index(harbour, bob):
+def test_a_repository_is_created_with_the_owner_defaults_even_by_an_empty_index(harbour, bob):
     harbour.push("bob/before", "v1", who="bob")
     harbour.prefer_private("bob")
     harbour.docker("bob/first", "bob").push_manifest(index_of(), "latest")
@@ -17,7 +17,7 @@ def test_a_repository_is_made_as_its_owner_wants_even_by_an_empty_index(harbour,
         assert harbour.get(f"/v2/repositories/bob/{name}").status == (404 if is_private else 200)
 
 
-def test_failures_of_the_database_name_no_values(harbour):
+def test_database_errors_expose_no_values(harbour):
     assert harbour.database._engine.hide_parameters
 
 
@@ -26,7 +26,7 @@ def _begin(hub, name, who):
     hub.docker(name, who).push_blob(b"layer")
 
 
-def test_a_push_that_was_broken_off_leaves_no_repository(harbour, bob):
+def test_an_interrupted_push_leaves_no_repository(harbour, bob):
     _begin(harbour, "bob/half", "bob")
     assert bob.get("/v2/repositories/bob/half").status == 404
     names = [repository["name"] for repository in bob.get("/v2/repositories/bob").json["results"]]
@@ -36,27 +36,27 @@ def test_a_push_that_was_broken_off_leaves_no_repository(harbour, bob):
     assert bob.get("/v2/repositories/bob/half").status == 200
 
 
-def test_it_can_still_be_made_by_hand_and_is_then_as_asked(harbour, eve):
+def test_a_pending_repository_can_be_created_manually_with_the_requested_settings(harbour, eve):
     _begin(harbour, "eve/half", "eve")
     made = eve.post("/v2/repositories", name="half", is_private=True)
     assert (made.status, made.json["is_private"]) == (201, True)
     assert Tool(harbour).get("/v2/repositories/eve/half").status == 404
 
 
-def test_a_setting_between_two_attempts_counts(harbour):
+def test_a_setting_changed_between_two_push_attempts_applies(harbour):
     _begin(harbour, "edith/half", "edith")
     harbour.prefer_private("edith")
     harbour.push("edith/half", "1", who="edith")
     assert Tool(harbour).get("/v2/repositories/edith/half").status == 404
 
 
-def test_nor_does_it_keep_an_account_from_being_removed(harbour):
+def test_a_pending_repository_does_not_block_account_removal(harbour):
     harbour.user("gone")
     _begin(harbour, "gone/half", "gone")
     harbour.write(users.remove, "gone")
 
 
-def test_images_whose_tag_was_moved_or_deleted_make_room(tmp_path):
+def test_images_whose_tag_was_moved_or_deleted_free_quota(tmp_path):
     with WholeHub(tmp_path, "alice", account_quota=50_000) as hub:
         docker = hub.docker("alice/app", "alice")
         visitor = Visitor(hub, "alice")
@@ -72,7 +72,7 @@ def test_images_whose_tag_was_moved_or_deleted_make_room(tmp_path):
         docker.push_image("last", os.urandom(20_000))
 
 
-def test_what_a_push_has_begun_can_be_taken_away_again(harbour):
+def test_the_data_of_an_unfinished_push_can_be_removed(harbour):
     _begin(harbour, "bob/begun", "bob")
     path = f"/v2/bob/begun/blobs/{digest_of(b'layer')}"
     assert harbour.docker("bob/begun", "eve", "delete").delete(path).status == 401
@@ -82,7 +82,7 @@ def test_what_a_push_has_begun_can_be_taken_away_again(harbour):
     assert harbour.delete(path, Authorization=basic("bob")).status == 202
 
 
-def test_nothing_refers_to_a_manifest_where_none_is(harbour):
+def test_a_repository_without_manifests_has_no_referrers(harbour):
     path = f"/v2/bob/never/referrers/{digest_of(b'x')}"
     assert harbour.docker("bob/never", "bob", "pull").get(path).json["manifests"] == []
     assert harbour.docker("bob/never", "eve", "pull").get(path).status == 401

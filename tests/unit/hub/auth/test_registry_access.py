@@ -66,7 +66,7 @@ NAMES = ("alice/secret", "alice/open", "yard/secret")
 
 @pytest.mark.parametrize("who", MAY)
 @pytest.mark.parametrize("position", range(3))
-def test_every_method_for_everybody(port, who, position):
+def test_access_matrix_of_all_methods_and_users(port, who, position):
     """Ask with a token of all scopes, with one of pull alone, and with Basic credentials."""
     name = NAMES[position]
     allowed = MAY[who][position]
@@ -85,7 +85,7 @@ def test_every_method_for_everybody(port, who, position):
 
 @pytest.mark.parametrize("who", ["", "eve"])
 @pytest.mark.parametrize("by_token", [True, False])
-def test_what_is_hidden_looks_like_what_is_not_there(port, who, by_token):
+def test_a_hidden_repository_is_indistinguishable_from_a_missing_one(port, who, by_token):
     """The same status, headers but for the name, and body."""
 
     def ask(name, method, tail):
@@ -101,7 +101,7 @@ def test_what_is_hidden_looks_like_what_is_not_there(port, who, by_token):
         assert ask("alice/secret", *request) == ask("alice/absent", *request)
 
 
-def test_a_blob_of_a_private_repository_is_in_no_other(port):
+def test_a_private_blob_is_not_accessible_through_another_repository(port):
     """Try its digest in a readable repository, and a mount into one's own."""
     _, layer = port.images["alice/secret"]
     assert port.docker("alice/open", "eve").get(f"/v2/alice/open/blobs/{layer}").status == 404
@@ -125,7 +125,7 @@ def test_the_catalog_shows_what_one_may_see(port):
     assert port.get("/v2/_catalog", Authorization=other).status == 401
 
 
-def test_lists_and_decisions_agree(port):
+def test_listings_agree_with_access_decisions(port):
     for who, scope in itertools.product(MAY, [None, *TokenScope]):
         caller = Principal(port.account(who), scope) if who else ANONYMOUS
         facts = {
@@ -136,7 +136,7 @@ def test_lists_and_decisions_agree(port):
 
 
 @pytest.mark.parametrize("scope", list(TokenScope))
-def test_an_access_token_opens_no_more_than_its_scope(port, scope):
+def test_an_access_token_grants_no_more_than_its_scope(port, scope):
     _, secret = make_token(port, "alice", scope)
     reach = {
         TokenScope.PUBLIC_READ: (set(), {"pull"}),
@@ -153,7 +153,7 @@ def test_an_access_token_opens_no_more_than_its_scope(port, scope):
 
 
 @pytest.mark.parametrize("way", ["switched off", "removed", "expired", "somebody else's name"])
-def test_a_dead_access_token_opens_nothing(port, way):
+def test_an_invalidated_access_token_grants_nothing(port, way):
     token, secret = make_token(port, "bob")
     if way == "switched off":
         port.write(access_tokens.edit, token.account_id, token.id, is_active=False)
@@ -233,7 +233,7 @@ def test_oauth_grants(port):
     assert _post(port, **{**login, "service": "else"}).status == 400
 
 
-def test_a_refresh_token_dies_with_the_password_and_the_access_token(port):
+def test_a_refresh_token_is_revoked_with_the_password_and_the_access_token(port):
     token, secret = make_token(port, "max")
     common = {"grant_type": "password", "access_type": "offline", "username": "max"}
     by_pat = _post(port, password=secret, **common).json["refresh_token"]
@@ -254,7 +254,7 @@ def test_a_refresh_token_dies_with_the_password_and_the_access_token(port):
 @pytest.mark.parametrize(
     ("who", "name"), [("eve", "bob/x"), ("max", "yard/x"), ("alice", "ghost/x"), ("alice", "x")]
 )
-def test_nobody_makes_repositories_elsewhere(port, who, name):
+def test_users_cannot_create_repositories_in_other_namespaces(port, who, name):
     answer = port.docker(name, who).begin()
     assert answer.status == 401
     answer = port.post(f"/v2/{name}/blobs/uploads/", Authorization=basic(who))

@@ -39,7 +39,7 @@ def test_only_public_addresses():
     ] == PERMITTED
 
 
-def test_an_allowed_network_opens_itself_only():
+def test_an_allowed_network_permits_only_its_own_addresses():
     guard = AddressGuard([ipaddress.ip_network("10.1.0.0/16")])
     assert guard.is_permitted(ipaddress.ip_address("10.1.2.3"))
     assert guard.is_permitted(ipaddress.ip_address("::ffff:10.1.2.3"))
@@ -48,7 +48,7 @@ def test_an_allowed_network_opens_itself_only():
 
 
 @pytest.mark.parametrize("host", ["127.1", "2130706433", "0x7f.1", "[::1]", "localhost"])
-def test_other_spellings_of_this_machine(host):
+def test_alternative_spellings_of_localhost(host):
     with pytest.raises(AddressRefused):
         asyncio.run(AddressGuard().resolve_permitted(host, 80))
 
@@ -106,7 +106,7 @@ async def test_a_name_with_good_and_bad_addresses_reaches_the_good_one_only():
 
 
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
-async def test_redirects_lead_nowhere_else(status):
+async def test_redirects_to_other_hosts_are_not_followed(status):
     async with Receiver(host="127.0.0.1") as inner:
         to = {"Location": f"{inner.base}/secret"}
         async with Receiver(status, headers=to) as outer:
@@ -123,14 +123,14 @@ async def test_a_redirect_within_the_host_is_checked_again():
     assert len(outer.requests) == 1
 
 
-async def test_a_redirect_that_goes_round_ends():
+async def test_a_redirect_loop_terminates():
     async with Receiver(308, headers={"Location": "/again"}) as outer:
         outcome = await post(WebhookSender(allowing()), outer.base)
     assert outcome.error == "too many redirects"
     assert len(outer.requests) == 3
 
 
-async def test_answers_are_bounded_in_size_and_time():
+async def test_responses_are_bounded_in_size_and_time():
     async with Receiver(500, body=b"x" * 10_000_000) as outer:
         outcome = await post(WebhookSender(allowing()), outer.base)
     assert (outcome.status, len(outcome.response)) == (500, 2048)

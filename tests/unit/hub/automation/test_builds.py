@@ -49,7 +49,7 @@ def test_one_build_of_a_tag_at_a_time_the_oldest_first(world):
     assert world.write(queue.claim).id == second
 
 
-def test_a_build_under_way_at_a_crash_is_taken_up_again_three_times_at_most(world):
+def test_a_build_interrupted_by_a_crash_is_retried_at_most_three_times(world):
     build = enqueue(world)
     for attempt in (1, 2, 3):
         claimed = world.write(queue.claim)
@@ -111,7 +111,7 @@ def runner(world, tmp_path, work):
     )
 
 
-async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp_path):
+async def test_the_runner_limits_concurrency_cancels_and_survives_failures(world, tmp_path):
     ids = [enqueue(world, tag) for tag in ("a", "bad", "c", "d")]
     work = Slow()
     build_runner = runner(world, tmp_path, work)
@@ -132,7 +132,7 @@ async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp
     ]
 
 
-async def test_what_runs_when_the_hub_stops_stays_in_progress(world, tmp_path):
+async def test_builds_running_at_hub_shutdown_remain_in_progress(world, tmp_path):
     build = enqueue(world)
     work = Slow()
     async with background_tasks() as tasks:
@@ -141,7 +141,7 @@ async def test_what_runs_when_the_hub_stops_stays_in_progress(world, tmp_path):
     assert states(world)[build] == "in progress"
 
 
-async def test_logs_are_plain_bounded_and_go_with_their_builds(world, tmp_path, monkeypatch):
+async def test_logs_are_plain_bounded_and_deleted_with_their_builds(world, tmp_path, monkeypatch):
     monkeypatch.setattr("sampan.hub.automation.builds.logs.MAX_LOG_BYTES", 60)
     logs = BuildLogs(tmp_path, Workers())
     out = logs.make_writer(7)
@@ -190,7 +190,7 @@ def _link(world, url, repository_id=1):
     world.write(sources.set_poll_interval, repository_id, 60)
 
 
-def test_polling_builds_what_moved_and_not_what_was_there(world, repository, poll):
+def test_polling_builds_changed_refs_and_not_preexisting_refs(world, repository, poll):
     _link(world, f"file://{repository}")
     rules = [BuildRule("branch", "main", "latest"), BuildRule("tag", "/^v/", "{sourceref}")]
     rules.append(BuildRule("branch", "main", "x", autobuild=False))
@@ -241,7 +241,7 @@ def test_polling_follows_a_clock_that_was_corrected(world, repository, poll):
     assert len(states(world)) == 1
 
 
-def test_polling_builds_nothing_for_who_lost_the_right(world, repository, poll):
+def test_polling_builds_nothing_for_a_user_who_lost_permission(world, repository, poll):
     _link(world, f"file://{repository}")
     poll()
     world.write(sources._update, 1, linked_by="bob")
@@ -254,7 +254,7 @@ def test_polling_builds_nothing_for_who_lost_the_right(world, repository, poll):
     assert len(states(world)) == 1, "what moved meanwhile is built for who took it over"
 
 
-def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(world, poll):
+def test_a_hanging_or_failing_git_server_does_not_block_others(world, poll):
     hosts = ["hangs"] * (MAX_PER_HOST + 2) + ["breaks", "answers"]
     looked = []
 
@@ -299,6 +299,6 @@ def test_a_poll_may_begin_while_leftovers_are_removed(tmp_path, monkeypatch):
     assert [path.name for path in scratch.iterdir()] == ["poll-x"]
 
 
-def test_the_scratch_folder_is_made(tmp_path):
+def test_the_scratch_directory_is_made(tmp_path):
     _clear_scratch(tmp_path / "new" / "scratch")
     assert (tmp_path / "new" / "scratch").stat().st_mode & 0o777 == 0o700

@@ -26,7 +26,7 @@ def yard(tmp_path_factory):
         yield hub
 
 
-def test_a_webhook_by_the_pages(yard):
+def test_a_webhook_is_managed_in_the_web_ui(yard):
     alice = Visitor(yard, "alice")
     base = "/r/alice/app/webhooks"
     assert 'href="/r/alice/app/webhooks"' in alice.open("/r/alice/app")
@@ -66,7 +66,7 @@ def test_a_webhook_by_the_pages(yard):
 
 
 @pytest.mark.parametrize("who", ["wendy", "eve", ""])
-def test_only_who_may_change_settings_sees_them(yard, who):
+def test_only_users_who_may_change_settings_see_them(yard, who):
     visitor = Visitor(yard, who)
     for tail in ("webhooks", "webhooks/1", "builds", "builds/settings", "builds/1"):
         assert visitor.open(f"/r/alice/app/{tail}").status == (403 if who else 303), tail
@@ -77,7 +77,7 @@ def test_only_who_may_change_settings_sees_them(yard, who):
         assert answer.status == (403 if who else 401)
 
 
-def test_a_webhook_by_the_api(yard):
+def test_a_webhook_is_managed_through_the_api(yard):
     alice = Tool(yard, "alice")
     base = "/v2/repositories/alice/app"
     with Receiver() as receiver:
@@ -107,7 +107,7 @@ def test_a_webhook_by_the_api(yard):
         assert alice.delete(f"{base}/webhook_pipeline/own").status == 204
 
 
-def test_a_webhook_to_this_machine_is_refused_where_no_network_is_open(tmp_path):
+def test_a_webhook_to_localhost_is_refused_unless_its_network_is_allowed(tmp_path):
     with WholeHub(tmp_path, "alice") as hub, Receiver() as receiver:
         hub.push("alice/app", "1", who="alice")
         alice = Tool(hub, "alice")
@@ -202,7 +202,7 @@ def test_a_build_is_watched_while_it_runs_without_a_script(yard):
 
 
 @pytest.mark.parametrize("loss", ["role", "session"])
-def test_who_loses_the_right_sees_no_more_of_a_log(yard, loss):
+def test_a_user_who_loses_permission_sees_no_more_of_a_log(yard, loss):
     alice, base = build_settings(yard)
     alice.send(f"{base}/settings/rules", **RULE)
     alice.submit("/r/alice/built/collaborators", name="eve", role="admin")
@@ -271,7 +271,7 @@ def test_builds_by_the_api_and_by_a_git_server(yard):
     assert tell(yard).status == 403
 
 
-def test_secrets_are_sealed_in_the_database(yard):
+def test_secrets_are_encrypted_in_the_database(yard):
     held = b"".join(path.read_bytes() for path in yard.root.glob("hub.db*"))
     assert b"WORD=<ahoy>" not in held
     assert b"PRIVATE KEY" not in held

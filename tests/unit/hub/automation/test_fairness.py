@@ -27,7 +27,7 @@ def test_one_host_gets_its_share_and_no_more():
     assert select_next(_many(500) + quick, _many(MAX_PER_HOST, start=900)) == quick
 
 
-def test_one_owner_of_many_hosts_leaves_places():
+def test_one_owner_of_many_hosts_leaves_slots_for_others():
     spread = [DueDelivery(str(n), f"host{n}", 1) for n in range(500)]
     assert len(select_next(spread, [])) == MAX_PER_OWNER
     assert MAX_PER_OWNER * 2 < MAX_CONCURRENT
@@ -35,7 +35,7 @@ def test_one_owner_of_many_hosts_leaves_places():
     assert other[0] in select_next(spread + other, [])
 
 
-def test_the_last_place_goes_to_whoever_has_the_fewest_under_way():
+def test_the_last_slot_goes_to_the_owner_with_the_fewest_deliveries_in_progress():
     busy = [DueDelivery(f"b{n}", f"host{n}", n % 3) for n in range(MAX_CONCURRENT - 1)]
     waiting = [DueDelivery("old", "host900", 1), DueDelivery("new", "host901", 7)]
     assert [delivery.id for delivery in select_next(waiting, busy)] == ["new"]
@@ -47,7 +47,7 @@ def test_among_equals_the_longest_waiting_goes_first():
     assert select_next(waiting, []) == waiting[:MAX_CONCURRENT]
 
 
-async def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
+async def test_a_large_backlog_for_a_slow_receiver_does_not_starve_others(world):
     """The slow receiver's deliveries have waited longer, and its first ones never come back."""
     for number in range(3):
         world.hook(f"slow{number}", "https://slow.example/")

@@ -22,7 +22,7 @@ from unit.hub.automation.test_sources import check_out, link
         "ssh://git@%68.example/a",
     ],
 )
-def test_hosts_that_git_would_read_otherwise(url):
+def test_hosts_that_git_would_parse_differently(url):
     with pytest.raises(BadSourceUrl):
         parse_remote(url)
 
@@ -30,7 +30,7 @@ def test_hosts_that_git_would_read_otherwise(url):
 @pytest.mark.parametrize(
     "tail", ["open/%2e%2e/closed", "open/%2E./closed", "open/../x", "open/out"]
 )
-def test_a_file_url_can_t_leave_its_folder(tmp_path, tail):
+def test_a_file_url_can_t_leave_its_directory(tmp_path, tail):
     (tmp_path / "open").mkdir()
     (tmp_path / "open" / "out").symlink_to(init(tmp_path / "closed"))
     with pytest.raises(BadSourceUrl, match="disabled on this hub"):
@@ -47,21 +47,21 @@ def test_a_file_url_names_no_host_and_keeps_odd_names(tmp_path):
     assert git(tmp_path, "ls-remote", remote.url)
 
 
-def test_passwords_in_addresses_are_hidden_in_what_the_hub_says(tmp_path, repository):
+def test_passwords_in_urls_are_redacted_in_hub_messages(tmp_path, repository):
     link(repository, "s", "s", repository, "https://ann:ahoy@h.example/s")
     with pytest.raises(BadSourceUrl, match=r"submodule https://\w+:\w+@h\.example/s") as refused:
         check_out(tmp_path, repository)
     assert "ahoy" not in refused.value.message
 
 
-def test_git_s_own_words_are_shown_without_passwords(tmp_path):
+def test_git_output_is_shown_without_passwords(tmp_path):
     folder = init(tmp_path / "x")
     with pytest.raises(GitFailed, match="No such remote 'https://") as failed:
         asyncio.run(Git(folder, home=tmp_path).run("remote", "get-url", "https://ann:ahoy@h/x"))
     assert "ahoy" not in failed.value.message
 
 
-def test_a_submodule_is_no_file_of_this_machine_and_takes_no_other_along(tmp_path, repository):
+def test_a_local_file_submodule_is_refused_without_affecting_other_submodules(tmp_path, repository):
     link(repository, "first", "? ", init(tmp_path / "open" / "good", file="good"))
     link(repository, "second", "z", init(tmp_path / "closed", file="secret"))
     with pytest.raises(BadSourceUrl, match="file URLs are disabled on this hub"):

@@ -48,7 +48,7 @@ def test_builds_of_an_editor_are_taken_over_at_the_removal(yard):
     assert is_on(yard)
 
 
-def test_builds_stop_if_the_owner_says_so(yard):
+def test_builds_stop_if_the_owner_requests_it(yard):
     set_up(yard, "eddy")
     olga = Visitor(yard, "olga")
     olga.submit("/u/crew/members", member="eddy", role="member")
@@ -57,7 +57,7 @@ def test_builds_stop_if_the_owner_says_so(yard):
     assert tell(yard).status == 403
 
 
-def test_what_an_owner_set_up_is_no_question_but_their_tokens_are_shown(yard):
+def test_automation_of_an_owner_needs_no_confirmation_but_their_tokens_are_shown(yard):
     set_up(yard, "olga")
     yard.user("otto")
     olga = Tool(yard, "olga")
@@ -73,7 +73,7 @@ def test_what_an_owner_set_up_is_no_question_but_their_tokens_are_shown(yard):
     assert "/u/olga" not in otto.press("/u/crew/members", automation="leave")
 
 
-def test_webhooks_that_older_hubs_kept_for_a_person_are_the_organisation_s(yard):
+def test_webhooks_that_older_hubs_stored_per_user_belong_to_the_organisation(yard):
     set_up(yard, "eddy")
     yard.execute(update(schema.webhooks).values(creator="eddy"))
     yard.write(schema._transfer_webhooks_to_organisations)
@@ -83,7 +83,7 @@ def test_webhooks_that_older_hubs_kept_for_a_person_are_the_organisation_s(yard)
     assert said["action_description"] == "stopped automated builds of crew/shop: eddy lost access"
 
 
-def test_two_factor_codes_ask_about_who_has_none(yard):
+def test_requiring_two_factor_prompts_about_automation_of_members_without_it(yard):
     set_up(yard, "eddy")
     admiral = Visitor(yard, "admiral")
     assert SOURCE in admiral.send("/u/crew/codes", needed="yes")
@@ -94,7 +94,7 @@ def test_two_factor_codes_ask_about_who_has_none(yard):
 
 
 @pytest.mark.parametrize("action", ["off", "remove"])
-def test_an_administrator_hears_what_an_account_leaves_behind(yard, action):
+def test_an_administrator_is_shown_the_automation_that_a_removed_account_leaves(yard, action):
     """In somebody else's own repository it waits for that owner."""
     set_up(yard, "eddy")
     yard.push("olga/own", "1", who="olga")
@@ -109,7 +109,7 @@ def test_an_administrator_hears_what_an_account_leaves_behind(yard, action):
     assert "eddy may no longer change this repository" in olga.open("/r/olga/own/webhooks")
 
 
-def test_by_the_api_one_asks_first(yard):
+def test_the_api_can_report_affected_automation_before_a_removal(yard):
     set_up(yard, "eddy")
     olga = Tool(yard, "olga")
     member = "/v2/orgs/crew/members/eddy"
@@ -148,7 +148,7 @@ def test_the_organisation_builds_with_its_own_images_only(yard):
 
 
 @pytest.mark.parametrize("more", [[], ["--take-over"]])
-def test_commands_say_what_they_stop(yard, tmp_path, more, capsys):
+def test_commands_report_the_automation_that_they_stop(yard, tmp_path, more, capsys):
     set_up(yard, "eddy")
     words = ["member", "--root", str(tmp_path), "--role", "none", *more, "crew", "eddy"]
     assert organisation_entry(words) == 0

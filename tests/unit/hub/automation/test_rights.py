@@ -35,7 +35,7 @@ WAYS = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_the_source_of_who_lost_the_right_is_not_built(yard, way):
+def test_the_source_of_a_user_who_lost_permission_is_not_built(yard, way):
     assert tell(yard).status == 202
     WAYS[way](yard)
     assert tell(yard).status == 403
@@ -51,13 +51,13 @@ def test_the_source_of_who_lost_the_right_is_not_built(yard, way):
     assert tell(yard).status == 202
 
 
-def test_giving_the_same_address_takes_a_source_from_nobody_who_has_the_right(yard):
+def test_resubmitting_the_same_url_does_not_take_a_source_from_an_authorized_user(yard):
     Tool(yard, "alice").put(f"{BASE}/autobuild", source_url=SOURCE, envvars={"A": "1"})
     let(yard, None)
     assert tell(yard).status == 403, "it still was bob's"
 
 
-def test_a_token_for_a_long_push_ends_with_the_right(yard):
+def test_a_token_for_a_long_push_is_revoked_with_the_permission(yard):
     def put(life_s):
         grant = Grant("repository", "alice/app", ("pull", "push"))
         token = yard.services.signer.sign_registry_token("bob", "sampan-hub", [grant], ttl_s=life_s)

@@ -21,7 +21,7 @@ def tag(source, docker_tag, name, kind="branch", about="branch"):
     return make_image_tag(BuildRule(about, source, docker_tag), SourceRef(kind, name))
 
 
-def test_a_rule_is_about_branches_or_tags():
+def test_a_rule_matches_branches_or_tags():
     for kind in ("branch", "tag"):
         check_rule(BuildRule(kind, "x", "y"))
         assert tag("x", "y", "x", kind, about=kind) == "y"
@@ -62,7 +62,7 @@ def test_tags_are_made_of_the_ref_and_its_groups():
         (("sub/dir/Df", ""), "Df", "/sub/dir"),
     ],
 )
-def test_paths_are_made_plain_once(given, dockerfile, context):
+def test_paths_are_normalized_once(given, dockerfile, context):
     rule = check_rule(BuildRule("branch", "x", "y", *given))
     assert (rule.dockerfile, rule.build_context) == (dockerfile, context)
     assert check_rule(rule) == rule
@@ -83,7 +83,7 @@ def test_rules_that_are_refused(rule):
         check_rule(rule)
 
 
-def test_defaults_and_states_are_docker_hub_s():
+def test_defaults_and_states_match_docker_hub():
     assert (DEFAULT_RULE.autobuild, DEFAULT_RULE.build_caching) == (True, True)
     for name, expected in (("main", "latest"), ("master", "latest"), ("x", None)):
         assert make_image_tag(DEFAULT_RULE, SourceRef("branch", name)) == expected
@@ -102,7 +102,7 @@ def test_build_arguments():
 # rows about what isn't offered here: docs/reference/hub-automation.md says so
 
 
-def test_a_tag_is_built_once_by_the_first_rule_about_it():
+def test_a_tag_is_built_once_by_the_first_matching_rule():
     first = BuildRule("branch", "main", "latest")
     second = BuildRule("branch", "/main/", "latest")
     other = BuildRule("branch", "/^(main)$/", "{\\1}-x")
@@ -116,7 +116,7 @@ def test_expressions_that_can_t_be_used(expression):
         check_rule(BuildRule("branch", expression, "t"))
 
 
-def test_an_expression_can_t_stop_the_hub():
+def test_a_regular_expression_cannot_hang_the_hub():
     """This takes a backtracking matcher longer than the universe."""
     assert tag("/^(a+)+$/", "t", "a" * 200 + "!") is None
     assert tag("/^(([a-z])+.)+[A-Z]([a-z])+$/", "t", "a" * 250) is None

@@ -51,7 +51,7 @@ def test_checking_out_branches_tags_and_submodules(tmp_path, repository):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_a_local_repository_may_be_anybody_s(tmp_path, repository):
+def test_a_local_repository_may_have_any_owner(tmp_path, repository):
     for path in [repository, *repository.rglob("*")]:
         os.chown(path, 65534, 65534, follow_symlinks=False)
     assert (check_out(tmp_path, repository).path / "sub" / "x.txt").read_text() == "x"
@@ -83,7 +83,7 @@ async def test_git_goes_to_the_address_that_was_checked(tmp_path):
         *("https://h/x y", "https://h/x?y", "https://h:0/x", "-x@h:y", "h:x", "https://h/x#y"),
     ],
 )
-def test_addresses_that_are_no_source(text):
+def test_invalid_source_urls(text):
     with pytest.raises(BadSourceUrl):
         parse_remote(text)
 

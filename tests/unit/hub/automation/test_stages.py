@@ -44,6 +44,6 @@ FAKE = f" ---> {OTHER}\n"
         [FAKE, "Step 5/9 : FROM x\n"],
     ],
 )
-def test_what_a_step_prints_names_no_image(printed):
+def test_step_output_is_not_parsed_as_an_image_id(printed):
     assert OTHER not in seen(*told(printed=printed))
     assert OTHER not in seen(*told(after=printed))

@@ -71,7 +71,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("shape", "event", "expected"), CASES)
-def test_what_was_pushed(shape, event, expected):
+def test_pushed_refs_are_read_from_the_payload(shape, event, expected):
     assert parse_trigger(*call(shape, event), SECRET) == expected
 
 
@@ -103,7 +103,7 @@ def test_a_changed_body(event):
         {"X-Gitlab-Token": SECRET},
     ],
 )
-def test_no_proof(headers):
+def test_a_missing_signature(headers):
     with pytest.raises(InvalidTriggerSignature):
         parse_trigger(headers, json.dumps(BY_REF).encode(), SECRET)
 

@@ -47,7 +47,7 @@ def test_a_push_is_one_delivery_for_each_webhook(world):
     assert not world.select(select(registry.push_events))
 
 
-def test_the_payload_is_docker_hub_s(world):
+def test_the_payload_matches_docker_hub(world):
     world.hook()
     world.push()
     world.rounds()
@@ -58,7 +58,7 @@ def test_the_payload_is_docker_hub_s(world):
     assert payload == expected
 
 
-def test_retries_go_on_over_restarts_and_success_is_recorded_once(world):
+def test_retries_continue_across_restarts_and_success_is_recorded_once(world):
     hook, _ = world.hook()
     world.push()
     world.up = False
@@ -130,7 +130,7 @@ def test_giving_up_and_replaying(world):
     assert by_id[failed.id].state == "failed"
 
 
-def test_pauses_grow_to_an_hour_and_vary():
+def test_retry_delays_grow_to_an_hour_with_jitter():
     schedule = RetrySchedule()
     pauses = [schedule.compute_delay_ns(n, 0.5) // NANOS for n in (1, 2, 9, 10, 15)]
     assert pauses == [10, 20, 2560, 3600, 3600]
@@ -138,7 +138,7 @@ def test_pauses_grow_to_an_hour_and_vary():
     assert schedule.compute_delay_ns(1, 1) == 12 * NANOS
 
 
-async def test_a_slow_receiver_holds_nobody_up(world):
+async def test_a_slow_receiver_does_not_block_others(world):
     """While one is being sent, the others' rounds go on, and it isn't sent twice."""
     slow, _ = world.hook("slow", "https://slow.example/")
     world.hook("quick", "https://quick.example/")
@@ -168,7 +168,7 @@ async def test_a_slow_receiver_holds_nobody_up(world):
     assert {delivery.attempts for delivery in world.deliveries(slow)} == {1}
 
 
-def test_names_are_taken_once_and_secrets_aren_t_in_the_database(world):
+def test_names_are_unique_and_secrets_are_not_in_the_database(world):
     _, secret = world.hook()
     with pytest.raises(AlreadyExists):
         world.hook()
@@ -177,7 +177,7 @@ def test_names_are_taken_once_and_secrets_aren_t_in_the_database(world):
     assert SEALER.unseal(stored.secret) == secret
 
 
-def test_a_webhook_isn_t_told_of_pushes_before_it_was_made(world):
+def test_a_webhook_does_not_receive_pushes_from_before_its_creation(world):
     world.push()
     world.now *= 2
     hook, _ = world.hook(created_ns=world.now)
@@ -186,7 +186,7 @@ def test_a_webhook_isn_t_told_of_pushes_before_it_was_made(world):
     assert not world.got
 
 
-def test_old_deliveries_go(world, monkeypatch):
+def test_old_deliveries_are_deleted(world, monkeypatch):
     monkeypatch.setattr(deliveries, "HISTORY_LIMIT", 3)
     hook, _ = world.hook()
     for number in range(6):
@@ -196,7 +196,7 @@ def test_old_deliveries_go(world, monkeypatch):
     assert [delivery.tag for delivery in world.deliveries(hook)] == ["5", "4", "3", "2"]
 
 
-def test_a_webhook_is_silent_while_its_maker_may_not_change_the_repository(world):
+def test_a_webhook_is_suspended_while_its_creator_may_not_change_the_repository(world):
     world.write(users.create, "bob", password_hash="x")
     world.let("bob", Role.ADMIN)
     world.owner = "bob"

@@ -133,7 +133,7 @@ def build(world, engine, *, caching=True, who="bob"):
     return ending, logs.read(claimed.id).decode()
 
 
-def test_a_build_takes_from_the_engine_only_what_its_account_left(world, engine):
+def test_a_build_reuses_only_engine_data_of_its_own_account(world, engine):
     ending, log = build(world, engine)
     assert (ending.state, ending.digest) == ("success", "sha256:d")
     assert "[WORD] were not consumed" in log
@@ -157,7 +157,7 @@ def test_a_build_takes_from_the_engine_only_what_its_account_left(world, engine)
     assert not {"t", "cachefrom"} & engine.build.keys()
 
 
-def test_what_was_built_is_pushed_though_others_pull_the_name_meanwhile(world, engine):
+def test_the_built_image_is_pushed_even_if_its_tag_is_pulled_meanwhile(world, engine):
     engine.pulled_by_others = 1
     assert build(world, engine)[0].state == "success"
     assert engine.asked.count(("POST", f"/images/{NAME}/push")) == 2
@@ -167,7 +167,7 @@ def test_what_was_built_is_pushed_though_others_pull_the_name_meanwhile(world, e
     assert f"{NAME}:latest" not in engine.names
 
 
-def test_a_right_lost_during_the_build_ends_it_before_the_push(world, engine):
+def test_losing_permission_during_a_build_aborts_it_before_the_push(world, engine):
     engine.during = lambda: world.let("bob", None)
     ending, _ = build(world, engine)
     assert ending.state == "failed"

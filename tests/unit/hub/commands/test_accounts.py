@@ -62,7 +62,7 @@ def test_removing_the_last_administrator_causes_a_warning(hub):
     assert "whoever signs up first" in hub("user", "remove", "mate")[2]
 
 
-def test_organisations_and_their_people_come_and_go(hub):
+def test_organisations_and_their_members_are_added_and_removed(hub):
     add = ("user", "add", "--password-stdin")
     assert hub(*add, "captain") == (1, "", "the name captain is taken\n")
     assert "at least 8 characters" in hub(*add, "mate", stdin="short\n")[2]
@@ -76,7 +76,7 @@ def test_organisations_and_their_people_come_and_go(hub):
     assert hub("org", "remove", "crew")[0] == hub("user", "remove", "mate")[0] == 0
 
 
-def test_a_password_is_set_beside_the_running_hub(hub, harbour):
+def test_a_password_is_set_while_the_hub_is_running(hub, harbour):
     words = ("user", "passwd", "--password-stdin", "bob")
     assert hub(*words, root=harbour.root, stdin="other-Pass-9\n")[0] == 0
     assert [harbour.knock("bob", password).status for password in (PASSWORD, "other-Pass-9")] == [
@@ -85,26 +85,26 @@ def test_a_password_is_set_beside_the_running_hub(hub, harbour):
     ]
 
 
-def test_a_mistyped_root_is_no_new_hub(hub, tmp_path):
+def test_a_mistyped_root_does_not_create_a_new_hub(hub, tmp_path):
     typo = tmp_path / "typo"
     for words in (("user", "list"), ("org", "list"), ("gc",)):
         assert hub(*words, root=typo) == (1, "", f"no hub in {typo}\n")
     assert not typo.exists()
 
 
-def test_a_command_makes_a_closed_database(hub, tmp_path):
+def test_a_command_creates_the_database_with_private_permissions(hub, tmp_path):
     modes = {path.name: path.stat().st_mode & 0o777 for path in tmp_path.glob("hub.db*")}
     assert modes == {"hub.db": 0o600}
 
 
-def test_gc_says_that_it_leaves_retention_alone(hub, harbour):
+def test_gc_reports_that_it_does_not_apply_retention_rules(hub, harbour):
     for tag in "12":
         harbour.push("alice/ruled", tag, who="alice")
     hub("rules", "retention", "--newest=1", "alice/ruled", root=harbour.root)
     assert "tags that no rule keeps: 1; this command" in hub("gc", root=harbour.root)[2]
 
 
-def test_gc_keeps_what_the_hub_keeps_unless_told_otherwise(hub, tmp_path_factory):
+def test_gc_uses_the_lifetimes_of_the_hub_by_default(hub, tmp_path_factory):
     root = tmp_path_factory.mktemp("hub")
     with RunningRegistry(root, untagged_age_s=0) as running:
         running.push_image("1", b"old layer")
@@ -142,7 +142,7 @@ def test_ls_is_list(hub):
     assert hub("user", "ls") == hub("user", "list")
 
 
-def test_a_taken_port_is_named_once(tmp_path, capsys):
+def test_a_port_in_use_is_reported_once(tmp_path, capsys):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         assert main(["hub", "--root", str(tmp_path), "--listen", address], {}) == 1
@@ -151,7 +151,7 @@ def test_a_taken_port_is_named_once(tmp_path, capsys):
     assert said.count("127.0.0.1") == 1
 
 
-def test_people_are_invited_and_helped_by_command(hub):
+def test_users_are_invited_and_recovered_through_the_cli(hub):
     assert hub("org", "add", "--owner", "captain", "crew")[0] == 0
     url = ("--public-url", "https://hub.example")
     status, text, _ = hub("user", "invite", "--org", "crew", *url, "a@b.c", "d@e.f")
@@ -167,7 +167,7 @@ def test_people_are_invited_and_helped_by_command(hub):
     assert hub("org", "codes", "crew", "needed") == (0, "crew\n", "")
 
 
-def test_help_names_commands_first_and_explains_only_flags_that_count():
+def test_help_lists_commands_first_and_explains_only_relevant_flags():
     lines = make_hub_parser().format_help().splitlines()
     assert lines[4:6] == ["Commands:", "  user     Manage accounts"]
     assert dict(list_flags(["copy", "log"]))["--lease"] == ""

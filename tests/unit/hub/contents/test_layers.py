@@ -34,7 +34,7 @@ def read(*packed):
     return contents, {f"{package.name} {package.version}" for package in contents.packages}
 
 
-def test_a_later_database_stands_for_the_earlier_one():
+def test_a_later_package_database_replaces_the_earlier_one():
     base = make_layer({STATUS: dpkg(openssl="3.0.9", old="1"), "etc/os-release": "ID=debian\n"})
     later = make_layer({"./" + STATUS: dpkg(openssl="3.0.11")}, compression="")
     contents, named = read(base, later)
@@ -42,7 +42,7 @@ def test_a_later_database_stands_for_the_earlier_one():
     assert contents.release == {"ID": "debian"}
 
 
-def test_what_was_removed_is_not_in_the_image():
+def test_removed_packages_are_not_listed():
     base = make_layer(npm("kept") | npm("gone") | npm("folder") | npm("link"))
     later = make_layer(
         {"app/node_modules/.wh.gone": "", "app/node_modules/folder/.wh..wh..opq": ""},

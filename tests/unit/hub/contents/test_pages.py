@@ -73,7 +73,7 @@ def read_faults(hub, name="app"):
     return {package["name"]: package["faults"] for package in answer.json["packages"]}
 
 
-def test_an_image_shows_its_packages_and_their_faults(hub):
+def test_an_image_shows_its_packages_and_their_vulnerabilities(hub):
     visitor = Visitor(hub)
     assert visitor.open("/r/alice/app/tags/1").status == 200
     assert "/r/alice/app/tags/1/packages" in visitor.page
@@ -85,18 +85,18 @@ def test_an_image_shows_its_packages_and_their_faults(hub):
     assert "bash" not in visitor.page
 
 
-def test_the_table_of_tags_counts_faults_and_says_what_is_not_checked(hub):
+def test_the_tag_table_counts_vulnerabilities_and_shows_what_is_not_checked(hub):
     visitor = Visitor(hub)
     for name, said in (("app", ">1 known<"), ("app", ">1 known<"), ("odd", ">not checked<")):
         assert said in visitor.open(f"/r/alice/{name}/tags")
 
 
-def test_what_is_no_archive_says_so(hub):
+def test_a_layer_that_is_not_an_archive_is_reported(hub):
     page = Visitor(hub).open("/r/alice/odd/tags/1/packages").body.decode()
     assert "couldn't be read" in html.unescape(page)
 
 
-def test_programs_get_the_same(hub):
+def test_the_api_returns_the_same_scan_results(hub):
     faults = read_faults(hub)
     assert faults["bash"] == []
     assert [(fault["id"], fault["aliases"]) for fault in faults["libssl3"]] == [
@@ -117,12 +117,12 @@ def test_images_are_found_by_their_packages(hub, words):
 
 
 @pytest.mark.parametrize("words", ["libssl3 4", "ssl", "%25", "openssl 2"])
-def test_other_words_find_nothing(hub, words):
+def test_non_matching_queries_find_nothing(hub, words):
     answer = hub.get("/v2/search/packages?q=" + words.replace(" ", "+"))
     assert answer.json["count"] == 0
 
 
-def test_private_images_are_found_by_their_people_only(hub):
+def test_private_images_are_found_only_by_authorized_users(hub):
     Tool(hub, "alice").patch("/v2/repositories/alice/odd/privacy", is_private=True)
     layer = make_layer({STATUS: dpkg(secretd="1")})
     hub.push("alice/odd", "2", who="alice", layer=layer)
@@ -131,7 +131,7 @@ def test_private_images_are_found_by_their_people_only(hub):
         assert Tool(hub, who).get("/v2/search/packages?q=secretd").json["count"] == count
 
 
-def test_changed_reports_are_read_again(hub, reports):
+def test_changed_advisories_are_read_again(hub, reports):
     path = reports / "new.json"
     path.write_text(write_report("DSA-7", "bash", "5.3"))
     hub.services.faults.refresh()
@@ -141,7 +141,7 @@ def test_changed_reports_are_read_again(hub, reports):
     assert read_faults(hub)["bash"] == []
 
 
-def test_packages_that_no_report_is_about_are_not_checked(hub):
+def test_packages_without_advisory_coverage_are_not_checked(hub):
     visitor = Visitor(hub)
     visitor.open("/r/alice/strange/tags/1/packages")
     assert "2 packages, 1 known vulnerability, apk not checked" in visitor.page
@@ -151,7 +151,7 @@ def test_packages_that_no_report_is_about_are_not_checked(hub):
 
 
 @pytest.mark.parametrize("name", ["openssl", "openssl-libs"])
-def test_rpm_packages_have_the_faults_of_their_source_too(tmp_path, name):
+def test_rpm_packages_also_have_the_vulnerabilities_of_their_source_package(tmp_path, name):
     report = write_report("RL-1", name, "3.0.7-28.el9", ecosystem="Rocky Linux:9")
     (tmp_path / "report.json").write_text(report)
     faults = OsvIndex(tmp_path / "report.json", tmp_path)
@@ -174,7 +174,7 @@ def test_an_image_is_read_again_once_the_storage_is_back(hub, monkeypatch):
     assert list(read_faults(hub, "late")) == ["fine"]
 
 
-def test_scans_of_removed_images_are_forgotten_without_comparing_each_with_each(hub):
+def test_scans_of_removed_images_are_deleted_without_a_quadratic_comparison(hub):
     count = 500
     steps = []
 

@@ -48,13 +48,13 @@ def test_versions(given, ecosystem, version, expected):
     assert is_version_affected(given, ecosystem, version) is expected
 
 
-def test_the_next_fix():
+def test_the_next_fixed_version():
     assert find_fix(TWICE, "npm", "1.1.0") == "1.2.5"
     assert find_fix(TWICE, "npm", "2.0.0") == "2.1.0"
     assert find_fix(report({"introduced": "0"}), "npm", "1.0.0") == ""
 
 
-def test_where_reports_are():
+def test_advisory_locations():
     assert get_ecosystem("deb", "debian", "12") == "Debian:12"
     assert get_ecosystem("apk", "alpine", "3.20.3") == "Alpine:v3.20"
     assert get_ecosystem("golang", "debian", "12") == "Go"

@@ -20,7 +20,7 @@ def write(database, text):
 
 
 @pytest.mark.parametrize("mode", [0o644, 0o666])
-def test_one_that_was_open_is_closed_with_what_is_beside_it(tmp_path, mode):
+def test_permissions_of_an_existing_database_and_its_auxiliary_files_are_restricted(tmp_path, mode):
     os.umask(0o022)
     with closing(HubDatabase(make_default_url(tmp_path), Workers())) as before:
         write(before, "CREATE TABLE x (y)")
@@ -33,7 +33,7 @@ def test_one_that_was_open_is_closed_with_what_is_beside_it(tmp_path, mode):
 
 
 @pytest.mark.parametrize("is_lent", [True, False])
-def test_a_pooler_that_lends_connections_by_transaction_is_refused(tmp_path, monkeypatch, is_lent):
+def test_a_transaction_mode_connection_pooler_is_refused(tmp_path, monkeypatch, is_lent):
     """It answers two clients by one process of the server."""
     database = HubDatabase(make_default_url(tmp_path), Workers(1))
     processes = itertools.repeat(7) if is_lent else itertools.count()

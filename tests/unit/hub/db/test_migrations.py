@@ -84,7 +84,7 @@ def test_a_newer_database_is_refused(store):
         store.migrate(_part())
 
 
-def test_writes_exclude_each_other_and_reads_see_whole_ones(store):
+def test_writes_are_serialized_and_reads_see_only_complete_writes(store):
     def add(connection, name):
         seen = len(connection.execute(select(namespaces)).all())
         connection.execute(insert(namespaces).values(name=name, kind="user", created_ns=seen))
@@ -114,7 +114,7 @@ def test_other_databases_are_refused():
         HubDatabase("nonsense", Workers())
 
 
-def test_links_from_before_they_knew_their_issuer_are_kept(store):
+def test_sso_links_stored_without_an_issuer_are_kept(store):
     store.migrate(SCHEMA_PART, ACCOUNTS)
     anna, bert = (store.write(users.create, name, password_hash="x") for name in ("anna", "bert"))
     store.run(

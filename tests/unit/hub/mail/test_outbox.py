@@ -18,7 +18,7 @@ def _mail(scheme, receiver, **more):
     return MailSettings(server=f"{scheme}://127.0.0.1:{receiver.port}", sender=sender, **more)
 
 
-def test_a_letter_arrives_as_it_was_written():
+def test_an_email_arrives_unchanged():
     with Receiver() as receiver:
         send_now(_mail("smtp-plain", receiver), LETTER)
         message = receiver.next()
@@ -30,7 +30,7 @@ def test_a_letter_arrives_as_it_was_written():
 
 @pytest.mark.filterwarnings("ignore:Requiring AUTH")
 @pytest.mark.parametrize("scheme", ["smtp", "smtps"])
-def test_passwords_travel_encrypted_to_a_server_that_is_who_it_says(scheme, tmp_path):
+def test_passwords_are_sent_encrypted_to_a_verified_server(scheme, tmp_path):
     ca = str(tmp_path / "ca.pem")
     tls = make_tls(AUTHORITY, "127.0.0.1")
     AUTHORITY.cert_pem.write_to_path(ca)
@@ -44,13 +44,13 @@ def test_passwords_travel_encrypted_to_a_server_that_is_who_it_says(scheme, tmp_
             send_now(_mail(scheme, receiver, ca=ca, user="hub", password="wrong"), LETTER)
 
 
-def test_a_server_without_encryption_gets_no_letter_unasked():
+def test_a_server_without_encryption_gets_no_email_by_default():
     with Receiver() as receiver:
         with pytest.raises(MailFailed, match="smtp-plain"):
             send_now(_mail("smtp", receiver, user="hub", password="ahoy"), LETTER)
         assert receiver.is_empty
 
 
-def test_an_address_can_t_bring_headers_of_its_own():
+def test_an_address_cannot_inject_headers():
     with Receiver() as receiver, pytest.raises(MailFailed):
         send_now(_mail("smtp-plain", receiver), Email("a@b.c\r\nBcc: eve@b.c", "x", "y"))

@@ -13,7 +13,7 @@ def keep(shelf, name, payload, used_s):
     return digest
 
 
-def test_what_was_not_used_for_longest_goes_first(tmp_path):
+def test_the_least_recently_used_entry_is_evicted_first(tmp_path):
     shelf = MirrorCacheStore(tmp_path, 100)
     old = keep(shelf, "a", b"a" * 40, 1)
     keep(shelf, "b", b"b" * 40, 2)
@@ -24,7 +24,7 @@ def test_what_was_not_used_for_longest_goes_first(tmp_path):
     assert len(list((tmp_path / "names").glob("*/*"))) == 2
 
 
-def test_copies_make_room_for_pushes(tmp_path, monkeypatch):
+def test_cached_copies_are_evicted_to_free_space_for_pushes(tmp_path, monkeypatch):
     shelf = MirrorCacheStore(tmp_path, 0)
     keep(shelf, "a", b"a", 1)
     shelf.evict_if_needed()
@@ -34,7 +34,7 @@ def test_copies_make_room_for_pushes(tmp_path, monkeypatch):
     assert shelf.find("a") is None
 
 
-def test_a_new_start_knows_what_is_there(tmp_path):
+def test_existing_entries_are_found_after_a_restart(tmp_path):
     keep(MirrorCacheStore(tmp_path, 100), "a", b"a" * 80, 1)
     (tmp_path / "staging" / "left").write_bytes(b"half")
     shelf = MirrorCacheStore(tmp_path, 100)
@@ -43,7 +43,7 @@ def test_a_new_start_knows_what_is_there(tmp_path):
     assert shelf.find("a") is None
 
 
-def test_a_spoilt_copy_counts_as_missing(tmp_path):
+def test_a_corrupt_copy_counts_as_missing(tmp_path):
     shelf = MirrorCacheStore(tmp_path, 0)
     shelf.blobs.local_path(keep(shelf, "a", b"good", 1)).write_bytes(b"evil")
     assert shelf.find("a") is None

@@ -30,7 +30,7 @@ class Remote:
         return b"{}", "text/plain", ""
 
 
-def test_a_tag_counts_for_its_time_and_a_silent_registry_has_its_rest(tmp_path):
+def test_a_tag_is_cached_for_its_ttl_and_an_unresponsive_registry_gets_a_backoff(tmp_path):
     now = [1000.0]
     remote = Remote()
     manifests = MirrorManifestCache(

@@ -71,7 +71,7 @@ def test_an_image_is_pulled_through_and_kept(hub, upstream):
         "/v2/library/nginx/manifests/1",
     ],
 )
-def test_each_way_in_leads_to_the_same_image(hub, upstream, path):
+def test_every_mirror_path_resolves_to_the_same_image(hub, upstream, path):
     manifest, _ = upstream.put("library/nginx", "1", b"layer")
     assert hub.get(path).headers["Docker-Content-Digest"] == manifest
 
@@ -88,7 +88,7 @@ def test_ten_clients_share_one_download(hub, upstream):
 
 
 @pytest.mark.parametrize(("name", "status"), [("busy", 429), ("ill", 503), ("gone", 0)])
-def test_a_copy_answers_for_an_upstream_that_does_not(hub, upstream, name, status):
+def test_a_cached_copy_is_served_when_the_upstream_is_down(hub, upstream, name, status):
     manifest, layer = upstream.put("app", "1", b"layer of " + name.encode())
     path = f"/v2/mirror/{name}/app"
     hub.get(f"{path}/manifests/1")
@@ -112,7 +112,7 @@ def test_a_moved_tag_is_noticed_by_head(hub, upstream):
     assert response.headers["Docker-Content-Digest"] == moved
 
 
-def test_a_wrong_blob_reaches_nobody_whole(hub, upstream):
+def test_a_corrupt_blob_is_never_delivered_completely(hub, upstream):
     content = LAYER + b" spoilt"
     _, layer = upstream.put("library/nginx", "1", content)
     upstream.store.blobs[layer] = content[:-1] + b"!"
@@ -128,7 +128,7 @@ def test_a_wrong_manifest_is_refused(hub, upstream):
     assert hub.get(f"{NGINX}/manifests/{manifest}").status == 500
 
 
-def test_the_hubs_own_images_and_the_mirrored_ones_stay_apart(hub, upstream):
+def test_local_and_mirrored_images_are_separate(hub, upstream):
     _, theirs = upstream.put("library/nginx", "1", b"theirs")
     own, layer = hub.push("captain/secret", "1", who="captain", layer=b"own")
     for rest in ("manifests/1", f"manifests/{own}", f"blobs/{layer}"):
@@ -142,7 +142,7 @@ def test_the_hubs_own_images_and_the_mirrored_ones_stay_apart(hub, upstream):
     assert response.code == "BLOB_UNKNOWN"
 
 
-def test_an_official_name_that_the_hub_has_is_the_hubs(hub, upstream):
+def test_a_local_official_image_takes_precedence_over_the_upstream(hub, upstream):
     upstream.put("library/redis", "1", b"theirs")
     path = "/v2/library/redis/manifests/1"
     assert hub.get(path).status == 200
@@ -165,13 +165,13 @@ def test_lists_are_passed_on_page_by_page(hub, upstream):
     assert hub.get(f"{NGINX}/referrers/{digest_of(b'x')}").code == "NAME_UNKNOWN"
 
 
-def test_a_page_of_upstream_is_no_manifest(hub, upstream):
+def test_an_upstream_web_page_is_not_accepted_as_a_manifest(hub, upstream):
     """It would be shown as one of the hub's own."""
     upstream.manifests["library/nginx/page"] = b"<script>alert(1)</script>"
     assert hub.get(f"{NGINX}/manifests/page").status == 400
 
 
-def test_what_a_mirror_does_not_do_is_refused(hub, upstream):
+def test_unsupported_mirror_operations_are_refused(hub, upstream):
     assert hub.post(f"{NGINX}/blobs/uploads/").status == 405
     assert hub.delete(f"{NGINX}/manifests/1").status == 405
     assert hub.get(f"{NGINX}/manifests/missing").code == "MANIFEST_UNKNOWN"

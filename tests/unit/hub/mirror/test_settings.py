@@ -22,7 +22,7 @@ def test_registries_have_a_name_and_an_address():
 @pytest.mark.parametrize(
     "value", ["", "team", "a/b", "team=", "team=ftp://x", "reg.example:5000", "a=http://u:p@x"]
 )
-def test_what_is_no_registry_is_refused(value):
+def test_an_invalid_registry_is_refused(value):
     with pytest.raises(BadHubUsage, match="--mirror"):
         read("--mirror", value)
 

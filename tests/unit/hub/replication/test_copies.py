@@ -75,7 +75,7 @@ def get_digest(hub, name, reference):
     return digest_of(answer.body) if answer.status == 200 else None
 
 
-def test_images_go_to_another_registry_with_their_signatures(hubs):
+def test_images_are_replicated_to_another_registry_with_their_signatures(hubs):
     ours, other = hubs
     image, _ = ours.push("crew/app", "v1", who="crew", layer=b"one")
     ours.push("crew/app", "dev", who="crew", layer=b"two")
@@ -102,7 +102,7 @@ def test_images_go_to_another_registry_with_their_signatures(hubs):
     assert "crew/app:v1 is the same in crew/copied-app" in again.log
 
 
-def test_images_come_from_another_registry(hubs):
+def test_images_are_replicated_from_another_registry(hubs):
     ours, other = hubs
     image, _ = other.push("crew/base", "1", who="crew", layer=b"base")
     rule = copy(ours, f"http://127.0.0.1:{other.port}/crew/base", "crew/mirrored")
@@ -116,7 +116,7 @@ def test_images_come_from_another_registry(hubs):
     assert get_digest(ours, "crew/all-se", "1") == image
 
 
-def test_a_push_begins_a_copy(hubs):
+def test_a_push_triggers_replication(hubs):
     ours, other = hubs
     target = f"127.0.0.1:{other.port}/crew/live"
     copy(ours, "--at-push", "crew/live", target, password=PASSWORD)
@@ -130,7 +130,7 @@ def test_a_push_begins_a_copy(hubs):
     assert get_digest(other, "crew/live", "2") == image
 
 
-def test_a_wrong_password_is_told(hubs):
+def test_a_wrong_password_is_reported(hubs):
     ours, other = hubs
     ours.push("crew/shut", "1", who="crew")
     target = f"127.0.0.1:{other.port}/captain/shut"
@@ -139,7 +139,7 @@ def test_a_wrong_password_is_told(hubs):
     assert rule.problem
 
 
-def test_administrators_make_copies_on_a_page(hubs):
+def test_administrators_configure_replication_in_the_web_ui(hubs):
     ours, other = hubs
     ours.push("crew/paged", "1", who="crew")
     visitor = Visitor(ours, "captain")
@@ -158,7 +158,7 @@ def test_administrators_make_copies_on_a_page(hubs):
     assert ours.get("/admin/copies").status == 303
 
 
-def test_commands_say_what_is_wrong(hubs, capsys):
+def test_commands_report_errors(hubs, capsys):
     root = ["--root", str(hubs[0].root)]
     assert copy_entry(["add", *root, "x", "a/b", "c/d"]) == 1
     assert "both are on this hub" in capsys.readouterr().err
@@ -170,7 +170,7 @@ def test_commands_say_what_is_wrong(hubs, capsys):
     assert capsys.readouterr().out.startswith("NAME")
 
 
-def test_a_copy_that_a_dead_hub_had_begun_is_made_by_the_next(hubs, monkeypatch):
+def test_a_replication_begun_by_a_crashed_hub_is_completed_by_the_next(hubs, monkeypatch):
     ours, other = hubs
     image, _ = other.push("crew/left", "1", who="crew", layer=b"left")
     source = f"127.0.0.1:{other.port}/crew/left"
@@ -192,7 +192,7 @@ def test_a_copy_that_a_dead_hub_had_begun_is_made_by_the_next(hubs, monkeypatch)
     assert not ours.read(rules.has_due_rule)
 
 
-def test_a_registry_that_stalls_delays_no_other_copy(hubs):
+def test_a_stalled_registry_delays_no_other_replication(hubs):
     ours, other = hubs
     other.push("crew/quick", "1", who="crew")
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -209,7 +209,7 @@ def test_a_registry_that_stalls_delays_no_other_copy(hubs):
     ("owner", "source", "target"),
     [("inward", "reg.example/app", "inward/app"), ("outward", "outward/*", "reg.example/*")],
 )
-def test_a_name_that_a_copy_uses_is_not_freed_for_strangers(hubs, owner, source, target):
+def test_a_name_used_by_a_replication_is_not_freed_for_other_users(hubs, owner, source, target):
     ours, _ = hubs
     namespace_id = ours.write(create_namespace, owner, ORGANISATION)
     ours.write(

@@ -17,7 +17,7 @@ from sampan.hub.replication.names import check_pair, is_tag_selected, parse_side
         ("localhost/app", "localhost", "app"),
     ],
 )
-def test_places(text, host, name):
+def test_locations_are_parsed(text, host, name):
     location = parse_side(text)
     assert (location.host, location.name) == (host, name)
 
@@ -25,7 +25,7 @@ def test_places(text, host, name):
 @pytest.mark.parametrize(
     "text", ["", "https://", "reg.example/", "a/*/*", "Crew/App", "a b", "a/b:1"]
 )
-def test_what_is_no_place(text):
+def test_invalid_locations_are_refused(text):
     with pytest.raises(InvalidArgument):
         parse_side(text)
 
@@ -33,12 +33,12 @@ def test_what_is_no_place(text):
 @pytest.mark.parametrize(
     ("source", "target"), [("a/b", "a/c"), ("x.y/a", "x.z/a"), ("a/*", "x.y/a"), ("a/b", "x.y/*")]
 )
-def test_sides_that_do_not_fit(source, target):
+def test_mismatched_source_and_destination_are_refused(source, target):
     with pytest.raises(InvalidArgument):
         check_pair(parse_side(source), parse_side(target))
 
 
-def test_a_star_stands_for_the_same_on_both_sides():
+def test_a_wildcard_has_the_same_value_in_source_and_destination():
     source = parse_side("crew/app-*")
     target = parse_side("x.y/*/all")
     assert source.match("crew/app-web") == "web"

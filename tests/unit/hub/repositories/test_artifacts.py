@@ -55,7 +55,7 @@ def test_commands(kind, given, command):
     assert kinds.format_pull_command(kind, "h/a", **given) == command
 
 
-def test_statements_are_told_by_their_predicates():
+def test_attestations_are_identified_by_their_predicate_type():
     predicates = (SPDX, SLSA, SLSA, "https://own/1")
     layers = [
         {"mediaType": IN_TOTO, "annotations": {PREDICATE: predicate}} for predicate in predicates
@@ -101,7 +101,7 @@ def test_a_chart_is_no_image(harbour):
     assert shape["images"][0]["os"] == "unknown"
 
 
-def test_what_belongs_to_an_image_stands_below_it(harbour):
+def test_referrers_are_listed_below_their_image(harbour):
     push = Pusher(harbour, "alice/signed")
     config = push.blob(b'{"os":"linux","architecture":"amd64"}', CONFIG)
     nothing = push.blob(b'{"os":"","architecture":""}', CONFIG)

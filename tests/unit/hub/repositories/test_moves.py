@@ -11,7 +11,7 @@ def _path(name):
     return f"/v2/repositories/bob/{name}"
 
 
-def test_by_the_api_and_docker_goes_on_with_either_name(harbour, bob):
+def test_after_a_move_through_the_api_docker_works_with_either_name(harbour, bob):
     manifest, _ = harbour.push("bob/before", "1", who="bob")
     bob.patch(f"{_path('before')}/privacy", is_private=True)
     answer = bob.patch(_path("before"), name="after", description="same")
@@ -61,7 +61,7 @@ def test_a_new_repository_takes_the_old_name(harbour, bob):
     assert bob.get(_path("new")).status == 404
 
 
-def test_whose_right_it_is(harbour, bob):
+def test_who_may_move_a_repository(harbour, bob):
     harbour.push("bob/mine", "1", who="bob")
     assert Tool(harbour, "eve").patch(_path("mine"), name="hers").status == 403
     visitor = Visitor(harbour, "bob")
@@ -84,7 +84,7 @@ def yard(tmp_path):
         yield hub
 
 
-def test_pages_hand_over_what_somebody_leaves_behind(yard):
+def test_the_web_ui_transfers_the_repositories_of_a_departing_user(yard):
     admiral = Visitor(yard, "admiral")
     admiral.send("/admin/users/bob", action="remove")
     admiral.press("/admin/users/bob", action="remove")
@@ -114,7 +114,7 @@ def test_the_rights_are_those_of_the_new_owner(yard):
     assert olga.patch("/v2/repositories/crew/app", namespace="crew").status == 200
 
 
-def test_roles_of_the_old_owner_s_teams_end(yard):
+def test_team_roles_of_the_old_owner_are_revoked(yard):
     yard.push("crew/shop", "1", who="olga")
     olga = Visitor(yard, "olga")
     olga.send("/u/crew/members", member="bob", role="member")
@@ -127,7 +127,7 @@ def test_roles_of_the_old_owner_s_teams_end(yard):
     assert Tool(yard, "bob").patch(shop, description="y").status == 403
 
 
-def test_limits_are_the_new_owner_s(yard):
+def test_the_limits_of_the_new_owner_apply(yard):
     """Also for pushes by the old name."""
     olga = Tool(yard, "olga")
     olga.post("/v2/repositories", name="one", namespace="crew", is_private=True)
@@ -147,7 +147,7 @@ def test_limits_are_the_new_owner_s(yard):
     assert (answer.status, answer.code) == (403, "DENIED")
 
 
-def test_webhooks_and_builds_go_on(yard):
+def test_webhooks_and_builds_continue_after_a_move(yard):
     Tool(yard, "bob").add_webhook("bob/app", "deploy", "https://ci.example.org/x")
     assert Tool(yard, "admiral").patch(APP, namespace="crew").status == 200
     olga = Visitor(yard, "olga")
@@ -160,7 +160,7 @@ def test_an_administrator_makes_an_image_official_before_any_other_is(yard):
     assert (answer.status, answer.json["namespace"]) == (200, "library")
 
 
-def test_an_old_name_takes_no_push_from_who_has_left_its_namespace(yard):
+def test_an_old_name_refuses_pushes_from_a_user_who_left_its_namespace(yard):
     olga = Tool(yard, "olga")
     olga.put("/v2/orgs/crew/members/bob", role="owner")
     yard.push("crew/shop", "1", who="bob")

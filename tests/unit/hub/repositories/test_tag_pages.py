@@ -61,7 +61,7 @@ def test_a_page_of_large_indexes_is_bounded(harbour, monkeypatch):
     assert [image["architecture"] for image in last["images"]] == ["amd64", "arm64"]
 
 
-def test_the_api_says_what_is_built_automatically_and_its_size(harbour, alice):
+def test_the_api_reports_automated_builds_and_size(harbour, alice):
     harbour.push("alice/plain", "1", who="alice", layer=b"x" * 1000)
     harbour.push("alice/built", "1", who="alice", layer=b"x" * 1000)
     alice.put("/v2/repositories/alice/built/autobuild", source_url="https://git.example.org/a")

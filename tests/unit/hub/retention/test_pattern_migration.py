@@ -59,7 +59,7 @@ def test_rules_for_tags(renewed):
     assert not matches_any("v1.2", rule["only"][:1]), "nothing more goes than before"
 
 
-def test_copies(renewed):
+def test_replication_patterns(renewed):
     for before, now in zip(SHELL, renewed(copies.c.tags).splitlines(), strict=True):
         for tag in TAGS:
             assert matches_any(tag, [now]) == fnmatchcase(tag, before), (before, now, tag)

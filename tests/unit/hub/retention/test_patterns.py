@@ -24,22 +24,22 @@ def list_matches(text):
 
 
 @pytest.mark.parametrize("text", SHELL)
-def test_shells_agree(text):
+def test_glob_patterns_match_as_in_a_shell(text):
     assert list_matches(text) == [tag for tag in TAGS if fnmatchcase(tag, text)]
 
 
 @pytest.mark.parametrize("text", WHOLE)
-def test_an_expression_that_can_be_nothing_else_needs_no_slashes(text):
+def test_an_unambiguous_regex_needs_no_slashes(text):
     assert list_matches(text) == [tag for tag in TAGS if re.fullmatch(text, tag, re.ASCII)]
 
 
 @pytest.mark.parametrize("text", ["^v", r"\d$", "^v1$", "^(v|d)", "/v/", r"/\d$/", "/^3.+$/"])
-def test_between_slashes_or_with_an_anchor_it_is_looked_for(text):
+def test_a_regex_in_slashes_or_with_an_anchor_matches_by_search(text):
     assert list_matches(text) == [tag for tag in TAGS if re.search(text.strip("/"), tag)]
 
 
 @pytest.mark.parametrize("text", ["(a+)+$", "(a|a)*b", "(.*)*(.*)*(.*)*x"])
-def test_hostile_ones_end(text):
+def test_malicious_patterns_terminate(text):
     assert not matches_any(127 * "a" + "!", [text])
 
 
@@ -54,7 +54,7 @@ def test_hostile_ones_end(text):
         ("(v*|dev)", r"v\* in a regular expression matches v, vv, vvv"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_a_hint(text, reason):
+def test_likely_mistakes_are_refused_with_a_hint(text, reason):
     with pytest.raises(BadTagPattern) as caught:
         check_pattern(text)
     assert re.search(reason, f"{caught.value.message} ({caught.value.hint})")
@@ -64,6 +64,6 @@ def test_what_cannot_be_meant_is_refused_with_a_hint(text, reason):
     "text",
     ["", "(", ")", "a)", "[", "+", r"(a)\1", "(?=a)", "a{3,2}", "[z-a]", "a\x1b", 201 * "a"],
 )
-def test_what_is_no_pattern(text):
+def test_invalid_patterns_are_refused(text):
     with pytest.raises(BadTagPattern):
         check_pattern(text)

@@ -24,7 +24,7 @@ def going(tags, rule, **more):
     return [verdict.tag.name for verdict in decide(tags, rule, NOW, **more) if not verdict.kept_by]
 
 
-def test_each_reason_keeps():
+def test_each_keep_condition_retains_tags():
     tags = [tag(f"v{n}", n, pulled=1 if n == 8 else None) for n in range(1, 10)]
     assert going(tags, RetentionRule(newest=3)) == ["v4", "v5", "v6", "v7", "v8", "v9"]
     assert going(tags, RetentionRule(newest=3, pulled_days=2)) == ["v4", "v5", "v6", "v7", "v9"]
@@ -33,7 +33,7 @@ def test_each_reason_keeps():
     assert going(tags, RetentionRule(newest=1), immutable=["v[2-8]"]) == ["v9"]
 
 
-def test_signatures_go_with_their_image():
+def test_signatures_are_deleted_with_their_image():
     signed = [
         tag("new", 1, digest=IMAGE),
         tag("old", 9, digest=OTHER),
@@ -45,13 +45,13 @@ def test_signatures_go_with_their_image():
     assert going(signed, RetentionRule(newest=1), contained=inside) == ["old", names[3]]
 
 
-def test_a_rule_that_keeps_nothing_is_none():
+def test_a_rule_that_keeps_nothing_is_invalid():
     for rule in (RetentionRule(), RetentionRule(keep=("v1",)), RetentionRule(newest=0)):
         with pytest.raises(BadTagRule):
             check_rule(rule)
 
 
-def test_a_signature_stays_as_long_as_its_image_is_there():
+def test_a_signature_is_retained_as_long_as_its_image_exists():
     """That image has no tag (yet): it was pushed by digest, or its tag has moved on."""
     signed = [tag("new", 1, digest=IMAGE), tag("old", 9, digest=OTHER)]
     signed += [tag(f"sha256-{digest[7:]}.sig", 9) for digest in (OTHER, CHILD)]
@@ -62,7 +62,7 @@ def test_a_signature_stays_as_long_as_its_image_is_there():
     assert going(signed, rule, existing={IMAGE}) == ["old", gone, waiting]
 
 
-def test_tags_of_a_clock_that_was_ahead_push_no_newer_tag_out():
+def test_future_dated_tags_do_not_evict_newer_tags():
     tags = [tag("wrong", -30), tag("new", 0), tag("old", 1)]
     assert going(tags, RetentionRule(newest=1)) == ["old"]
 

@@ -83,7 +83,7 @@ def rules_of(hub):
     return hub.read(rules.read_immutable, hub.read(find_id, "alice/paged"))
 
 
-def test_on_pages_without_a_script(harbour):
+def test_rules_are_managed_in_the_web_ui_without_javascript(harbour):
     visitor = Visitor(harbour, "alice")
     for number in range(3):
         harbour.push("alice/paged", f"v{number}", who="alice", layer=bytes([number]))
@@ -111,7 +111,7 @@ def test_on_pages_without_a_script(harbour):
     assert Visitor(harbour, "alice").open("/u/yard/rules").status == 200
 
 
-def test_the_collection_applies_rules(harbour, alice):
+def test_garbage_collection_applies_rules(harbour, alice):
     harbour.push("alice/swept", "1", who="alice")
     harbour.push("alice/swept", "2", who="alice", layer=b"2")
     alice.put("/v2/namespaces/alice/repositories/swept/retention", newest=1)
@@ -120,7 +120,7 @@ def test_the_collection_applies_rules(harbour, alice):
     assert names(alice, "alice/swept") == ["2"]
 
 
-def test_by_command_line(harbour, capsys):
+def test_rules_are_managed_through_the_cli(harbour, capsys):
     harbour.push("bob/app", "1", who="bob")
     harbour.push("bob/app", "2", who="bob", layer=b"2")
     root = ["--root", harbour.services.root_path]

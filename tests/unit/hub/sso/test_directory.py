@@ -50,7 +50,7 @@ def hub(tmp_path_factory, slapd):
 
 
 @pytest.mark.parametrize("scheme", ["ldap", "ldaps", "ldap-plain"])
-def test_people_are_found_by_search_and_checked_by_their_password(slapd, scheme):
+def test_users_are_found_by_search_and_authenticated_by_password(slapd, scheme):
     port = slapd.tls_port if scheme == "ldaps" else slapd.port
     directory = _open(slapd, server=f"{scheme}://127.0.0.1:{port}")
     jane = directory.authenticate("jane.doe", COMPANY)
@@ -66,7 +66,7 @@ def test_people_are_found_by_search_and_checked_by_their_password(slapd, scheme)
         assert directory.authenticate(name, COMPANY) is None, name
 
 
-def test_people_are_bound_by_a_template(slapd):
+def test_users_are_bound_by_a_dn_template(slapd):
     template = f"uid={{name}},ou=people,{BASE}"
     directory = _open(slapd, base="", bind_dn="", template=template)
     assert directory.authenticate("bill", COMPANY).email == "bill@yard.example"
@@ -81,13 +81,13 @@ def test_groups_that_list_their_members(slapd):
     assert not _open(slapd, **groups).authenticate("local", COMPANY).groups
 
 
-def test_a_server_with_another_s_certificate_gets_no_password(slapd):
+def test_a_server_with_a_mismatched_certificate_gets_no_password(slapd):
     directory = _open(slapd, server=f"ldaps://127.0.0.1:{slapd.tls_port}", ca="")
     with pytest.raises(LdapUnavailable, match="certificate"):
         directory.authenticate("bill", COMPANY)
 
 
-def test_the_company_s_password_opens_pages_and_docker_s_login(hub):
+def test_the_ldap_password_works_for_the_web_ui_and_docker_login(hub):
     assert hub.knock("jane.doe", COMPANY).status == 200
     assert hub.knock("jane.doe", "wrong").status == 401
     visitor = Visitor(hub)
@@ -98,13 +98,13 @@ def test_the_company_s_password_opens_pages_and_docker_s_login(hub):
     assert refused.status == 409, "a second password would never count"
 
 
-def test_accounts_of_the_hub_keep_their_passwords(hub):
+def test_local_accounts_keep_their_passwords(hub):
     for name in ("root-admin", "local"):
         assert Tool(hub, name, PASSWORD).header
         assert hub.knock(name, COMPANY).status == 401
 
 
-def test_who_leaves_the_company_loses_tokens_and_sessions_until_they_are_back(hub, slapd):
+def test_a_user_removed_from_ldap_loses_tokens_and_sessions_until_added_again(hub, slapd):
     tool = Tool(hub, "brief", COMPANY)
     token = tool.make_token("repo:read", "ci").json["token"]
     hub.services.logins.directory.synchronize()
@@ -123,7 +123,7 @@ def test_who_leaves_the_company_loses_tokens_and_sessions_until_they_are_back(hu
     assert hub.knock("brief", token).status == 401, "not the other's tokens"
 
 
-def test_people_are_looked_up_in_a_company_larger_than_a_search_may_show(tmp_path):
+def test_users_are_looked_up_in_a_directory_larger_than_the_search_size_limit(tmp_path):
     names = ["jane", "bill", "doe", "o'hara", "a.b", "last"]
     with Slapd(tmp_path, most=2) as slapd:
         for name in names:
@@ -149,11 +149,11 @@ def test_people_are_looked_up_in_a_company_larger_than_a_search_may_show(tmp_pat
         (r"cn=a\+b+uid=7,ou=people", "(cn=a*b)"),
     ],
 )
-def test_each_kind_of_server_is_asked_by_what_it_names_people_by(subject, clause):
+def test_each_server_type_is_queried_by_its_user_id_attribute(subject, clause):
     assert _make_clause(subject) == clause
 
 
-def test_settings_are_tried_by_command(hub, capsys):
+def test_settings_are_tested_through_the_cli(hub, capsys):
     def run(*words):
         status = main(["hub", "logins", "--root", hub.services.root_path, *words], {})
         return status, capsys.readouterr()
@@ -166,7 +166,7 @@ def test_settings_are_tried_by_command(hub, capsys):
     assert (status, "nobody was not found" in said.err) == (1, True)
 
 
-def test_groups_are_looked_at_without_a_sign_in(hub, slapd):
+def test_groups_are_synced_without_a_sign_in(hub, slapd):
     Tool(hub, "bill", COMPANY)
     admin = Visitor(hub, "root-admin")
     assert 'href="/u/bill"' in admin.open("/u/yard/teams/crew")
@@ -176,7 +176,7 @@ def test_groups_are_looked_at_without_a_sign_in(hub, slapd):
     assert 'href="/u/bill"' not in admin.open("/u/yard/members")
 
 
-def test_a_directory_that_hangs_keeps_nobody_of_the_hub_waiting(tmp_path):
+def test_a_hanging_ldap_server_does_not_block_local_accounts(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as silent:  # takes connections, says nothing
         (tmp_path / "logins.toml").write_text(
             f'[ldap]\nserver = "ldap-plain://127.0.0.1:{silent.getsockname()[1]}"\n'

@@ -33,11 +33,11 @@ RULES = AdmissionRules("oidc", "name", make_accounts=True)
         ("\u0e2a\u0e21\u0e0a\u0e31\u0e22", ""),
     ],
 )
-def test_names_are_spelled_with_plain_letters(name, spelled):
+def test_usernames_are_converted_to_ascii(name, spelled):
     assert to_account_name(name) == spelled
 
 
-def test_a_name_in_other_letters_gives_way_to_the_address(tmp_path):
+def test_a_non_latin_username_falls_back_to_the_email_address(tmp_path):
     with WholeHub(tmp_path, "muller wang.wei") as hub:
 
         def come(name, address):

@@ -66,7 +66,7 @@ def _go(hub, company, person, visitor=None, start="/login/company"):
     return visitor, visitor.open(company.visit(sent.headers["Location"]))
 
 
-def test_somebody_new_gets_an_account_and_the_teams_of_their_groups(hub, company):
+def test_a_new_user_gets_an_account_and_the_teams_of_their_groups(hub, company):
     visitor, answer = _go(hub, company, "1", start="/login/company?next=/u/yard/members")
     assert (answer.status, answer.headers["Location"]) == (303, "/u/yard/members")
     assert 'href="/u/jane.doe"' in visitor.open("/u/yard/members")
@@ -76,7 +76,7 @@ def test_somebody_new_gets_an_account_and_the_teams_of_their_groups(hub, company
     assert hub.knock("jane.doe", "").status == 401
 
 
-def test_groups_count_anew_at_each_sign_in_and_keys_may_change(hub, company, monkeypatch):
+def test_groups_are_synced_at_each_sign_in_and_keys_may_rotate(hub, company, monkeypatch):
     _go(hub, company, "1")
     company.rotate()
     PEOPLE["1"]["groups"] = ["cooks"]
@@ -90,7 +90,7 @@ def test_groups_count_anew_at_each_sign_in_and_keys_may_change(hub, company, mon
     assert visitor.open("/u/yard/members").status == 404, "the last team was the way in"
 
 
-def test_teams_stay_as_they_are_while_the_provider_doesn_t_tell_the_groups(hub, company):
+def test_teams_are_unchanged_while_the_provider_sends_no_groups(hub, company):
     PEOPLE["1"]["groups"] = ["Sailors"]
     _go(hub, company, "1")
     PEOPLE["1"]["groups"] = []
@@ -102,7 +102,7 @@ def test_teams_stay_as_they_are_while_the_provider_doesn_t_tell_the_groups(hub, 
     assert visitor.open("/u/yard/members").status == 404
 
 
-def test_an_account_that_is_there_is_only_its_owner_s(hub, company):
+def test_only_its_owner_can_link_an_existing_account(hub, company):
     visitor, answer = _go(hub, company, "2")
     assert answer.status == 401
     assert "Another account named alice" in visitor.page
@@ -117,7 +117,7 @@ def test_an_account_that_is_there_is_only_its_owner_s(hub, company):
     assert _go(hub, company, "2")[1].status == 401
 
 
-def test_a_confirmed_address_links_an_account_that_is_there(hub, company):
+def test_a_verified_email_address_links_an_existing_account(hub, company):
     hub.user("somebody")
     profile = {"full_name": "", "email": "confirmed@b.c", "private_by_default": False}
     hub.write(users.set_profile, hub.account("somebody").id, **profile)
@@ -127,7 +127,7 @@ def test_a_confirmed_address_links_an_account_that_is_there(hub, company):
     assert Tool(hub, "somebody", PASSWORD).header, "its password goes on"
 
 
-def test_only_the_browser_that_went_comes_back_once(hub, company):
+def test_the_callback_works_once_and_only_in_the_initiating_browser(hub, company):
     company.person = "5"
     visitor = Visitor(hub)
     url = visitor.open("/login/company").headers["Location"]
@@ -143,7 +143,7 @@ def test_only_the_browser_that_went_comes_back_once(hub, company):
     assert visitor.open(f"{BACK}?error=access_denied&state=x").status == 401
 
 
-def test_answers_that_were_meddled_with_are_refused(hub, company):
+def test_tampered_responses_are_refused(hub, company):
     def swap(shape):
         if "id_token" in shape:
             head, body, _ = shape["id_token"].split(".")
@@ -156,7 +156,7 @@ def test_answers_that_were_meddled_with_are_refused(hub, company):
     assert "Signature" in visitor.page
 
 
-def test_a_name_that_can_t_be_one_here_is_told(hub, company):
+def test_an_invalid_username_is_reported(hub, company):
     visitor, answer = _go(hub, company, "4")
     assert answer.status == 401
     assert "names have 2 to 30" in visitor.page
@@ -173,7 +173,7 @@ def _choose(company, visitor, name):
     return visitor.open(company.visit(sent.headers["Refresh"].partition("url=")[2]))
 
 
-def test_signing_out_offers_to_sign_out_there_too(hub, company):
+def test_signing_out_offers_to_sign_out_at_the_provider(hub, company):
     visitor, _ = _go(hub, company, "1")
     assert f"{company.issuer}/leave?client_id={CLIENT}" in visitor.send("/logout")
 
@@ -185,7 +185,7 @@ def _say_farewell(hub, company, claims):
     return hub.post_form("/logout/company", {"logout_token": token}).status
 
 
-def test_the_provider_ends_sessions_of_who_signs_out_there(hub, company):
+def test_provider_logout_revokes_the_sessions_of_the_user(hub, company):
     visitor, _ = _go(hub, company, "5")
     dans = select(outside_logins.c.subject).filter_by(account_id=hub.account("dan").id)
     [(subject,)] = hub.select(dans)
@@ -203,7 +203,7 @@ def test_the_provider_ends_sessions_of_who_signs_out_there(hub, company):
     assert visitor.open("/settings").status == 303
 
 
-def test_the_provider_ends_one_session_that_it_names(hub, company):
+def test_provider_logout_revokes_one_specified_session(hub, company):
     PEOPLE["5"]["sid"] = "phone"
     company.id_token_claims = ("sid",)
     phone, _ = _go(hub, company, "5")
@@ -216,7 +216,7 @@ def test_the_provider_ends_one_session_that_it_names(hub, company):
     assert (phone.open("/settings").status, desk.open("/settings").status) == (303, 200)
 
 
-def test_a_provider_that_is_away_leaves_passwords_alone(tmp_path):
+def test_an_unreachable_provider_does_not_affect_password_login(tmp_path):
     with socket.socket() as mine:  # a port of ours on which nobody listens
         mine.bind(("127.0.0.1", 0))
         issuer = f"https://127.0.0.1:{mine.getsockname()[1]}"
@@ -226,7 +226,7 @@ def test_a_provider_that_is_away_leaves_passwords_alone(tmp_path):
             assert Visitor(hub, "bob").open("/settings").status == 200
 
 
-def test_who_hasn_t_come_for_long_loses_tokens_until_they_do(hub, company):
+def test_tokens_of_a_long_inactive_user_are_suspended_until_the_next_sign_in(hub, company):
     visitor, _ = _go(hub, company, "5")
     token = visitor.make_token(life="90")
 

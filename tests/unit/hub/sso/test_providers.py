@@ -26,7 +26,9 @@ async def _sign_in(company):
 
 
 @pytest.mark.parametrize("algorithm", ["RS512", "PS256"])
-async def test_a_key_without_alg_is_good_for_what_the_provider_signs_with(company, algorithm):
+async def test_a_key_without_alg_is_valid_for_the_signing_algorithms_of_the_provider(
+    company, algorithm
+):
     company.register(BACK, algorithm)
 
     def leave_out(shape):
@@ -37,7 +39,7 @@ async def test_a_key_without_alg_is_good_for_what_the_provider_signs_with(compan
     assert (await _sign_in(company)).name == "jane"
 
 
-async def test_keys_for_encryption_and_unknown_ones_are_passed_over(company):
+async def test_encryption_keys_and_unknown_keys_are_skipped(company):
     def add(shape):
         if "keys" not in shape:
             return shape
@@ -65,7 +67,7 @@ async def test_groups_have_the_names_that_the_provider_gives_them(company, sent,
     assert (await _sign_in(company)).groups == names
 
 
-async def test_groups_that_the_provider_keeps_to_itself_are_unknown_not_none(company):
+async def test_groups_that_the_provider_omits_are_unknown_rather_than_empty(company):
     def overflow(shape):  # Entra ID, for people in more than 200 groups
         if "preferred_username" not in shape:
             return shape

@@ -16,7 +16,7 @@ def test_windows_editors_and_secrets_in_files(tmp_path):
     assert load_login_settings(path).mail.password == "ahoy "
 
 
-def test_no_file_is_no_settings_unless_one_was_named(tmp_path):
+def test_a_missing_file_means_no_settings_unless_it_was_given_explicitly(tmp_path):
     assert load_login_settings(tmp_path / "none", must_exist=False) == LoginSettings()
     with pytest.raises(InvalidArgument, match="no such file"):
         load_login_settings(tmp_path / "none")
@@ -43,7 +43,7 @@ def test_no_file_is_no_settings_unless_one_was_named(tmp_path):
         ('[[teams]]\ngroup = "a"\nteam = "crew"', "ORGANISATION/TEAM"),
     ],
 )
-def test_mistakes_are_named_with_the_file(tmp_path, text, said):
+def test_errors_include_the_file_name(tmp_path, text, said):
     path = tmp_path / "logins.toml"
     path.write_text(text)
     with pytest.raises(InvalidArgument) as caught:

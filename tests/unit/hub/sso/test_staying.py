@@ -63,7 +63,7 @@ def desk(tmp_path, request):
 
 
 @pytest.mark.parametrize("desk", [10**9], indirect=True)
-def test_a_token_goes_on_while_the_provider_vouches_for_its_owner(desk):
+def test_a_token_remains_valid_while_the_provider_confirms_its_owner(desk):
     for _ in range(3):
         desk.pass_days(29)
         assert desk.look() == 200
@@ -75,7 +75,7 @@ def test_a_token_goes_on_while_the_provider_vouches_for_its_owner(desk):
     assert desk.look() == 401
 
 
-def test_a_token_rests_with_a_word_before_and_a_reason(desk):
+def test_a_token_is_suspended_with_advance_notice_and_a_reason(desk):
     desk.pass_days(26)
     assert desk.look() == 200
     desk.pass_days(2)
@@ -105,7 +105,7 @@ def test_a_token_rests_with_a_word_before_and_a_reason(desk):
     ],
     ids=["another provider", "the same one moved", "by address"],
 )
-def test_a_new_provider_s_people_get_old_accounts_only_by_a_setting(
+def test_users_of_a_new_provider_get_existing_accounts_only_if_configured(
     tmp_path, setting, email, account
 ):
     bert = _person("bert") | {"email": email}

@@ -36,7 +36,7 @@ def test_chunks_in_order(hub, name):
     assert (last.status, hub.has_blob(BLOB, name)) == (201, True)
 
 
-def test_wrong_digest_ends_the_upload(hub, name):
+def test_a_wrong_digest_aborts_the_upload(hub, name):
     location = hub.open_upload(name=name)
     assert hub.finish(location, b"other", BLOB).refusal == (400, "DIGEST_INVALID")
     assert hub.get(location).status == hub.get_blob(b"other", name).status == 404

@@ -68,7 +68,7 @@ WAYS = [
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
-def test_blobs_by_every_way(client, algorithm):
+def test_every_blob_upload_method(client, algorithm):
     name = f"captain/ways-{algorithm}"
     assert client.get(f"/v2/{name}/blobs/{digest(b'missing', algorithm)}").status == 404
     for way in WAYS:

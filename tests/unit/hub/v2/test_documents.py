@@ -17,7 +17,7 @@ def image(**more):
     }
 
 
-def test_facts_of_an_image():
+def test_metadata_of_an_image():
     facts = parse_manifest(json.dumps(image()).encode(), f"{MANIFEST}; charset=utf-8")
     assert facts.media_type == MANIFEST
     assert facts.blobs == (digest_of(b"layer"), digest_of(b"config"))
@@ -25,12 +25,12 @@ def test_facts_of_an_image():
     assert facts.image_size == 2 * len(b"layer") + len(b"config")
 
 
-def test_the_manifest_s_own_word_is_enough():
+def test_the_media_type_in_the_manifest_is_enough():
     facts = parse_manifest(json.dumps(image(mediaType=mediatypes.DOCKER_MANIFEST)).encode(), "")
     assert facts.media_type == mediatypes.DOCKER_MANIFEST
 
 
-def test_facts_of_an_index():
+def test_metadata_of_an_index():
     child = descriptor(b"child", MANIFEST) | {"platform": {"os": "linux", "architecture": "arm"}}
     document = {"schemaVersion": 2, "manifests": [child], "subject": descriptor(b"s", INDEX)}
     facts = parse_manifest(json.dumps(document).encode(), INDEX)

@@ -94,7 +94,7 @@ class _Members(AllowAll):
         )
 
 
-def test_access_is_asked_first_and_decides(tmp_path):
+def test_access_is_checked_first_and_enforced(tmp_path):
     with RunningRegistry(tmp_path) as open_hub:
         digest = open_hub.push_blob(b"x", "secret/a")
         for repository in ("secret/a", "secret/b", "mine/a", "mine/b", "mine/c"):
@@ -116,7 +116,7 @@ def test_access_is_asked_first_and_decides(tmp_path):
         assert (rest.json, rest.headers["Link"]) == ({"repositories": ["mine/c"]}, None)
 
 
-def test_uploads_go_on_after_a_restart(tmp_path):
+def test_uploads_resume_after_a_restart(tmp_path):
     with RunningRegistry(tmp_path) as hub:
         location = hub.open_upload(BLOB[:7000])
     with RunningRegistry(tmp_path) as hub:
@@ -128,7 +128,7 @@ def test_uploads_go_on_after_a_restart(tmp_path):
         assert hub.select(select(uploads)) == []
 
 
-def test_abandoned_sessions_are_forgotten_but_not_lost(tmp_path, monkeypatch):
+def test_abandoned_sessions_are_evicted_from_memory_but_can_resume(tmp_path, monkeypatch):
     monkeypatch.setattr("sampan.hub.v2.uploads.MAX_CACHED_SESSIONS", 10)
     with RunningRegistry(tmp_path) as hub:
         first = hub.open_upload(BLOB)
@@ -138,7 +138,7 @@ def test_abandoned_sessions_are_forgotten_but_not_lost(tmp_path, monkeypatch):
         assert hub.finish(first, BLOB).status == 201
 
 
-def test_who_runs_an_image_by_its_digest_pulls_its_tag(hub, name):
+def test_a_pull_by_digest_counts_as_a_pull_of_its_tag(hub, name):
     inside = hub.push_image("one", name=name)
     hub.push_manifest(index_of(inside), "all", name)
     hub.push_image("other", b"other", name)

@@ -41,7 +41,7 @@ def states(hub):
     return dict(hub.select(select(blobs.c.digest, blobs.c.state)))
 
 
-def test_what_a_tag_leads_to_stays(hub):
+def test_content_reachable_from_a_tag_is_retained(hub):
     hub.push_image("1", b"kept")
     stray = hub.push_blob(b"stray")
     before = blob_files(hub)
@@ -54,7 +54,7 @@ def test_what_a_tag_leads_to_stays(hub):
     assert hub.head(f"/v2/team/app/blobs/{stray}").status == 404
 
 
-def test_nothing_goes_before_its_time(hub):
+def test_nothing_is_deleted_before_it_expires(hub):
     stray = hub.push_blob(b"stray")
     hub.push_image("", b"untagged")
     counts = hub.collect(0.5)
@@ -62,7 +62,7 @@ def test_nothing_goes_before_its_time(hub):
     assert hub.head(f"/v2/team/app/blobs/{stray}").status == 200
 
 
-def test_untagged_images_go_whole_and_only_if_asked(hub):
+def test_untagged_images_are_deleted_completely_and_only_on_request(hub):
     digest = hub.push_image("1", b"old layer")
     hub.push_image("1", b"new layer")
     kept = hub.collect(1.5, untagged_s=0)
@@ -100,7 +100,7 @@ def test_deleted_repository_frees_its_blobs_unless_others_have_them(hub):
 
 
 @pytest.mark.parametrize("rely", ["head", "mount", "push again", "nobody"])
-def test_who_relies_on_an_old_blob_keeps_it(hub, rely):
+def test_an_old_blob_that_a_push_relies_on_is_retained(hub, rely):
     """The lease is renewed by every way in which a push leaves a blob out."""
     digest = hub.push_blob(b"old")
     age(hub, digest, 5)
@@ -160,7 +160,7 @@ def test_a_killed_collection_is_finished_by_the_next(hub):
     assert blob_files(hub) == set()
 
 
-def test_a_claim_that_nobody_went_on_with_is_removed(hub):
+def test_an_abandoned_blob_reservation_is_removed(hub):
     digest = hub.push_blob(b"claimed")
     hub.execute(delete(repository_blobs))
     hub.execute(update(blobs).where(blobs.c.digest == digest).values(state=ARRIVING))
@@ -170,7 +170,7 @@ def test_a_claim_that_nobody_went_on_with_is_removed(hub):
     assert states(hub) == {}
 
 
-def test_bytes_that_no_row_knows_are_kept(hub, caplog):
+def test_files_without_a_database_row_are_kept(hub, caplog):
     caplog.set_level("INFO")
     digest = hub.push_blob(b"of another database")
     hub.execute(delete(repository_blobs))
@@ -180,7 +180,7 @@ def test_bytes_that_no_row_knows_are_kept(hub, caplog):
     assert "blobs kept that the database doesn't know blobs=1 size_bytes=19" in caplog.text
 
 
-def test_old_uploads_go_and_fresh_ones_stay(hub):
+def test_old_uploads_are_deleted_and_recent_uploads_are_retained(hub):
     old = hub.open_upload(b"old")
     fresh = hub.open_upload(b"fresh")
     then = time.time() - 3 * LEASE_S
@@ -195,7 +195,7 @@ def test_old_uploads_go_and_fresh_ones_stay(hub):
     assert answer.status == 201
 
 
-def test_pushing_again_mends_a_lost_file(hub):
+def test_pushing_again_restores_a_lost_file(hub):
     digest = hub.push_blob(b"lost")
     hub.storage.remove(digest)
     assert hub.get(f"/v2/team/app/blobs/{digest}").status == 500
@@ -204,7 +204,7 @@ def test_pushing_again_mends_a_lost_file(hub):
 
 
 @pytest.mark.parametrize("is_cut_short", [False, True])
-def test_a_pusher_is_asked_for_a_damaged_file(hub, is_cut_short):
+def test_a_push_uploads_a_damaged_blob_again(hub, is_cut_short):
     digest = hub.push_blob(b"lost")
     if is_cut_short:
         os.truncate(hub.storage.local_path(digest), 2)
@@ -232,7 +232,7 @@ def test_pushes_are_refused_and_removals_are_not(hub, monkeypatch):
     assert hub.delete("/v2/team/app/manifests/1").status == 202
 
 
-def test_what_is_removed_on_a_short_disk_goes_soon(hub, monkeypatch):
+def test_removed_content_is_collected_soon_when_disk_space_is_low(hub, monkeypatch):
     hub.push_image("1", b"old")
     under_way = hub.push_blob(b"of a push that goes on")
     fill_disk(monkeypatch)
@@ -242,18 +242,18 @@ def test_what_is_removed_on_a_short_disk_goes_soon(hub, monkeypatch):
     assert blob_files(hub) == {under_way}
 
 
-def test_with_room_an_image_without_its_tag_stays(hub):
+def test_with_enough_space_an_untagged_image_is_retained(hub):
     hub.push_image("1", b"old")
     hub.delete("/v2/team/app/manifests/1")
     assert hub.collector(later(0.5)).collect_released().manifests == 0
 
 
-def test_the_database_has_room_of_its_own(hub):
+def test_the_database_has_reserved_space(hub):
     assert (hub.root / "hub.db-wal").stat().st_blocks * 512 >= RESERVED_BYTES
     assert hub.select(text("PRAGMA freelist_count"))[0][0] >= SPARE_PAGES // 2
 
 
-def test_only_a_lack_of_room_counts_as_such():
+def test_only_out_of_space_errors_count_as_a_full_disk():
     assert disk_reserve.is_disk_full_error(OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
     assert not disk_reserve.is_disk_full_error(OSError(errno.EIO, os.strerror(errno.EIO)))
     assert not disk_reserve.is_disk_full_error(ValueError())

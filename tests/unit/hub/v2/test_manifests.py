@@ -63,7 +63,7 @@ def test_manifest_by_digest_must_match_and_may_be_tagged(hub, name):
     assert hub.get(f"/v2/{name}/tags/list").json == {"name": name, "tags": ["a", "b"]}
 
 
-def test_manifests_have_a_greatest_size(hub):
+def test_manifests_have_a_maximum_size(hub):
     answer = hub.put("/v2/t/big/manifests/1", b" " * ((4 << 20) + 1))
     assert (answer.status, answer.code) == (413, "SIZE_INVALID")
 
@@ -108,7 +108,7 @@ def read_pages(hub, link):
         link = (answer.headers["Link"] or "").partition(">")[0].removeprefix("<")
 
 
-def test_tags_by_pages(hub, name):
+def test_tags_are_paginated(hub, name):
     for tag in ("c", "a", "B", "b-1", "b"):
         hub.push_image(tag, name=name)
     path = f"/v2/{name}/tags/list"
@@ -120,14 +120,14 @@ def test_tags_by_pages(hub, name):
     assert hub.get(f"{path}?n=2&last=b").headers["Link"] is None
 
 
-def test_a_size_that_no_database_holds_is_refused(hub):
+def test_a_size_too_large_for_the_database_is_refused(hub):
     part = {**descriptor(b"layer", LAYER), "size": 1 << 70, "urls": ["https://h.example/x"]}
     answer = hub.put_manifest(hub.image(layers=[part]), "big")
     assert (answer.status, answer.code) == (400, "MANIFEST_INVALID")
 
 
 @pytest.mark.parametrize(("name", "most"), [("MAX_REFERRERS", 2), ("MAX_REFERRERS_BYTES", 1700)])
-def test_referrers_come_by_pages(hub, monkeypatch, name, most):
+def test_referrers_are_paginated(hub, monkeypatch, name, most):
     monkeypatch.setattr(manifests, name, most)
     subject = descriptor(name.encode(), INDEX)
     kind = "application/x.test"

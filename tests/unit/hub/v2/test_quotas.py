@@ -44,7 +44,7 @@ def test_a_blob_in_one_request_that_doesn_t_fit(hub):
     assert _nothing_is_left(hub)
 
 
-def test_chunks_that_grow_beyond_it_end_the_upload(hub):
+def test_chunks_that_exceed_the_quota_abort_the_upload(hub):
     place = hub.open_upload(os.urandom(QUOTA - 1000))
     answer = hub.patch(place, os.urandom(2000))
     assert (answer.status, answer.code) == (403, "DENIED")
@@ -53,13 +53,13 @@ def test_chunks_that_grow_beyond_it_end_the_upload(hub):
     hub.push_blob(os.urandom(QUOTA - 1000))  # there is room again
 
 
-def test_a_body_without_a_length_is_stopped_on_its_way(hub):
+def test_a_body_without_a_length_is_aborted_mid_transfer(hub):
     """Docker sends its layers so."""
     assert hub.patch(hub.open_upload(), iter([os.urandom(QUOTA + 1)])).status == 403
     assert _nothing_is_left(hub)
 
 
-def test_uploads_under_way_count_also_over_a_restart(tmp_path):
+def test_uploads_in_progress_count_also_across_a_restart(tmp_path):
     with RunningRegistry(tmp_path, organisation_quota=QUOTA) as hub:
         first = hub.open_upload()
         second = hub.open_upload(name="team/other")
@@ -72,7 +72,7 @@ def test_uploads_under_way_count_also_over_a_restart(tmp_path):
         assert again.push_blob(os.urandom(2000), "team/other")
 
 
-def test_others_have_their_own_and_blobs_shared_within_count_once(hub):
+def test_quotas_are_per_namespace_and_shared_blobs_count_once(hub):
     content = os.urandom(QUOTA - 2000)
     digest = hub.push_blob(content)
     assert hub.mount(digest, "team/other").status == 201
@@ -83,7 +83,7 @@ def test_others_have_their_own_and_blobs_shared_within_count_once(hub):
     assert _used(hub, "crew") == QUOTA - 2000
 
 
-def test_manifests_count_and_what_is_there_may_be_tagged_again(hub):
+def test_manifests_count_and_existing_manifests_may_be_tagged_again(hub):
     image = hub.image(os.urandom(QUOTA - 3000))
     hub.push_manifest(image, "1")
     answer = hub.put_manifest({**image, "annotations": {"x": "y" * 3000}}, "2")
@@ -94,7 +94,7 @@ def test_manifests_count_and_what_is_there_may_be_tagged_again(hub):
     assert hub.begin().status == 403, "full: not even begun"
 
 
-def test_a_namespace_s_own_quota_goes_before_the_plan(hub):
+def test_a_namespace_quota_overrides_the_plan(hub):
     hub.push_blob(b"first")
     _set_quota(hub, quota_settings.UNLIMITED)
     hub.push_blob(os.urandom(QUOTA * 2))
@@ -115,7 +115,7 @@ def test_a_refused_push_leaves_nothing_that_counts_or_shows(hub):
     assert len(hub.select(select(repositories))) == 1
 
 
-def test_what_a_broken_off_upload_holds_gives_way(hub):
+def test_quota_held_by_an_interrupted_upload_is_reclaimed(hub):
     hub.push_blob(b"a layer that was done")
     place = hub.open_upload(os.urandom(QUOTA - 2000))
     with socket.create_connection(("127.0.0.1", hub.port), timeout=20) as connection:
@@ -128,7 +128,7 @@ def test_what_a_broken_off_upload_holds_gives_way(hub):
     assert hub.get(place).status == 404
 
 
-def test_an_upload_that_nobody_goes_on_with_gives_way(hub):
+def test_quota_held_by_an_abandoned_upload_is_reclaimed(hub):
     place = hub.open_upload(os.urandom(QUOTA - 1000))
     then = time.time() - 2 * IDLE_TIMEOUT_S
     os.utime(hub.staging / place.rpartition("/")[2], (then, then))
@@ -149,14 +149,14 @@ def _collect(hub, leases):
 
 
 @pytest.mark.parametrize("by", ["tag", "digest"])
-def test_a_deleted_image_makes_room_at_once(hub, by):
+def test_a_deleted_image_frees_quota_immediately(hub, by):
     digest = hub.push_image("1", os.urandom(LAYER_BYTES))
     _delete(hub, "1" if by == "tag" else digest)
     assert _used(hub) == 0
     hub.push_image("2", os.urandom(LAYER_BYTES))
 
 
-def test_pulls_under_way_end_well_and_the_collection_waits_for_a_lease(hub):
+def test_pulls_in_progress_complete_and_gc_waits_for_a_lease(hub):
     layer = os.urandom(LAYER_BYTES)
     digest = hub.push_image("1", layer)
     _delete(hub, "1")
@@ -168,7 +168,7 @@ def test_pulls_under_way_end_well_and_the_collection_waits_for_a_lease(hub):
     assert (counts.manifests, counts.blobs) == (1, 2)
 
 
-def test_what_another_tag_or_image_has_still_counts(hub):
+def test_blobs_used_by_another_tag_or_image_still_count(hub):
     layer = os.urandom(LAYER_BYTES)
     image = hub.image(layer)
     hub.push_manifest(image, "1")
@@ -183,7 +183,7 @@ def test_what_another_tag_or_image_has_still_counts(hub):
     assert _used(hub) == 0
 
 
-def test_an_index_goes_with_its_images_and_their_signatures(hub):
+def test_an_index_is_deleted_with_its_images_and_their_signatures(hub):
     index = index_of(hub.push_image("", os.urandom(LAYER_BYTES)))
     hub.push_manifest(index, "multi")
     hub.push_image("", b"signature", subject=index["manifests"][0])
@@ -191,7 +191,7 @@ def test_an_index_goes_with_its_images_and_their_signatures(hub):
     assert _used(hub) == 0
 
 
-def test_a_push_that_relies_on_what_was_deleted_keeps_it_and_it_counts(hub):
+def test_deleted_blobs_that_a_push_relies_on_are_kept_and_counted(hub):
     """The push's HEAD may come before the deletion or after it."""
     layer = os.urandom(LAYER_BYTES)
     image = hub.image(layer)
@@ -205,7 +205,7 @@ def test_a_push_that_relies_on_what_was_deleted_keeps_it_and_it_counts(hub):
     assert LAYER_BYTES < _used(hub) < LAYER_BYTES + SMALL
 
 
-def test_what_a_push_relied_on_is_still_checked_against_the_quota(hub):
+def test_blobs_that_a_push_relied_on_are_still_checked_against_the_quota(hub):
     image = hub.image(os.urandom(LAYER_BYTES))
     hub.push_manifest(image, "1")
     _delete(hub, "1")
@@ -214,7 +214,7 @@ def test_what_a_push_relied_on_is_still_checked_against_the_quota(hub):
     assert (answer.status, answer.code) == (403, "DENIED")
 
 
-def test_without_a_quota_untagged_images_stay_their_time(tmp_path):
+def test_without_a_quota_untagged_images_are_retained_until_they_expire(tmp_path):
     with RunningRegistry(tmp_path) as hub:
         digest = hub.push_image("1", os.urandom(LAYER_BYTES))
         _delete(hub, "1")

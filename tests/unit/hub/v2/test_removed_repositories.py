@@ -65,7 +65,7 @@ def test_a_removal_while_an_upload_is_finished(hub, way):
     hub.push_blob(CONTENT)
 
 
-def test_bytes_that_others_have_stay(hub):
+def test_blobs_used_by_other_repositories_are_retained(hub):
     """The same blob, elsewhere: it was live before."""
     hub.push_blob(CONTENT, "crew/app")
     place = hub.open_upload(CONTENT)
@@ -74,7 +74,7 @@ def test_bytes_that_others_have_stay(hub):
     assert hub.has_blob(CONTENT, "crew/app")
 
 
-def test_bytes_that_another_push_brings_at_the_same_time_stay(hub):
+def test_blobs_uploaded_by_a_concurrent_push_are_retained(hub):
     """Two of the same digest; the first one's repository goes between its two transactions."""
 
     def after():

@@ -44,7 +44,7 @@ def _descriptors(kind):
     return count
 
 
-def test_clients_that_read_nothing_keep_nobody_waiting(hub):
+def test_clients_that_read_nothing_do_not_block_others(hub):
     """More of them than there are threads to send with."""
     with ExitStack() as stack:
         slow = [stack.enter_context(_ask(hub)) for _ in range(MAX_WORKERS + 4)]
@@ -73,7 +73,7 @@ def test_several_ranges_over_one_connection(hub):
     connection.close()
 
 
-def test_who_goes_away_leaves_no_descriptor(hub):
+def test_a_client_disconnect_leaks_no_file_descriptor(hub):
     before = [_descriptors(kind) for kind in ("socket", "blobs/sha256")]
     for _ in range(5):
         with _ask(hub) as connection:
@@ -82,7 +82,7 @@ def test_who_goes_away_leaves_no_descriptor(hub):
     wait_until(lambda: not any(map(gt, map(_descriptors, kinds), before)))
 
 
-def test_bytes_that_are_missing_end_the_connection(hub, tmp_path):
+def test_missing_blob_data_closes_the_connection(hub, tmp_path):
     hub.storage._locate(hub.push_blob(b"whole" * 1000)).write_bytes(b"whole" * 100)
     with pytest.raises((http.client.IncompleteRead, ConnectionError)) as caught:
         hub.get_blob(b"whole" * 1000)

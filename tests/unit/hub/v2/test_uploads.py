@@ -37,7 +37,7 @@ def test_a_later_request_takes_over(session):
         session.append(second, b"after the end")
 
 
-def test_a_session_that_is_met_again_is_hashed_anew(session, tmp_path):
+def test_a_reloaded_session_is_hashed_again(session, tmp_path):
     session.append(session.acquire(), b"before ")
     again = BlobUpload("id", 1, tmp_path / "id")
     owner = again.acquire()
@@ -57,7 +57,7 @@ def test_sha512_is_checked_too(session):
     session.verify(session.acquire(), "sha512:" + hashlib.sha512(b"x").hexdigest())
 
 
-def test_a_full_disk_leaves_the_session_where_it_stood(session):
+def test_a_full_disk_leaves_the_session_offset_unchanged(session):
     owner = session.acquire()
     write = os.write
     session.append(owner, b"good")
@@ -76,7 +76,7 @@ def test_a_full_disk_leaves_the_session_where_it_stood(session):
     session.verify(owner, digest_of(b"good again"))
 
 
-def test_a_checked_session_belongs_to_nobody_else(session):
+def test_a_verified_session_cannot_be_taken_over(session):
     owner = session.acquire()
     session.append(owner, b"x")
     session.verify(owner, digest_of(b"x"))

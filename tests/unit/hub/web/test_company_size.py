@@ -27,7 +27,7 @@ def read_tags(visitor, path):
     return re.findall(r'name="tag" value="([^"]+)"', visitor.page)
 
 
-def test_search_puts_the_exact_name_first_then_beginnings_then_the_last_push(harbour, alice):
+def test_search_ranks_by_exact_name_then_prefix_then_last_push(harbour, alice):
     for name in ("mast", "mast-old", "mast-new", "topmast", "foremast"):
         harbour.push(f"yard/{name}", "1.0", who="edith")
     alice.submit("/r/yard/topmast/settings", description="An edit is no push")
@@ -61,7 +61,7 @@ def test_the_table_of_tags_sorts_and_names_tags_of_the_same_image(harbour, alice
     assert len(read_tags(alice, base + "?sort=pulled")) == 6
 
 
-def test_all_tags_of_a_page_are_removed_and_the_filter_stays(harbour, alice, monkeypatch):
+def test_all_tags_of_a_page_are_removed_and_the_filter_is_retained(harbour, alice, monkeypatch):
     monkeypatch.setattr("sampan.hub.web.views.repository.TAGS_PER_PAGE", 2)
     for tag in ("other", "v1", "v2", "v3", "v4"):
         harbour.push("alice/pages", tag, who="alice")
@@ -148,7 +148,7 @@ def add_failures(connection):
     rows.write(connection)
 
 
-def test_the_administration_begins_with_what_fails(harbour):
+def test_the_admin_page_shows_failures_first(harbour):
     admin = Visitor(harbour, "root-admin")
     assert "No webhook, build or replication is failing" in admin.open("/admin")
     harbour.push("yard/broken", "1", who="alice")
@@ -175,7 +175,7 @@ def test_the_log_is_filtered_by_day_and_keeps_the_tabs_of_the_settings(harbour, 
     assert alice.open("/u/alice/activity?day=soon").status == 400
 
 
-def test_red_buttons_stand_behind_a_question(harbour, alice):
+def test_destructive_actions_require_confirmation(harbour, alice):
     harbour.push("yard/asked", "1", who="alice")
     alice.submit("/r/yard/asked/collaborators", name="bob", role="read")
     alice.submit("/settings/tokens", label="laptop", scope="repo:read", life="30")
@@ -204,7 +204,7 @@ def test_page_numbers():
     assert Paging(9, 10, 2510).numbers == [1, 0, 7, 8, 9, 10, 11, 0, 251]
 
 
-def test_who_forgot_the_name_hears_what_to_write(harbour):
+def test_a_push_without_a_namespace_suggests_the_full_image_name(harbour):
     answer = harbour.docker("myapp", "alice").upload(b"x")
     assert answer.status == 401
     said = re.search('error_description="(.*)"', answer.headers["WWW-Authenticate"])[1]

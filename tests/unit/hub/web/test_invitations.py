@@ -25,7 +25,7 @@ def _links(page):
     return re.findall(r"http://[^/]+(/invitation/[\w-]+)", page)
 
 
-def test_who_is_invited_signs_up_where_nobody_else_may(closed):
+def test_an_invited_user_can_sign_up_when_sign_up_is_closed(closed):
     hub, alice = closed
     alice.send("/u/yard/invitations", emails="bob@b.c; carol@b.c,", role="member", team="crew")
     path, unused = _links(alice.page)
@@ -50,7 +50,7 @@ def test_a_closed_hub_has_no_first_account_either(tmp_path):
         assert Visitor(hub).submit("/signup", name="carol", password=PASSWORD).status == 403
 
 
-def test_an_account_that_is_there_joins_by_a_button(closed):
+def test_an_existing_account_joins_with_a_button(closed):
     hub, _ = closed
     hub.user("dora")
     admin = Visitor(hub, "root-admin")
@@ -91,7 +91,7 @@ def _guard(hub, name):
     hub.write(known.enable, account, code)
 
 
-def test_an_organisation_can_need_codes(harbour):
+def test_an_organisation_can_require_two_factor_authentication(harbour):
     harbour.push("yard/secret", "1", who="alice")
     owner = Tool(harbour, "alice")
     member = Tool(harbour, "edith")
@@ -121,7 +121,7 @@ def test_an_organisation_can_need_codes(harbour):
     assert admin.page.count("no 2FA") == 1, "max has none"
 
 
-def test_an_administrator_helps_who_can_t_sign_in(harbour):
+def test_an_administrator_can_recover_a_locked_out_account(harbour):
     harbour.user("lost")
     _guard(harbour, "lost")
     admin = Visitor(harbour, "root-admin")
@@ -154,7 +154,7 @@ def shared(closed):
     hub.write(users.remove, "mallory")
 
 
-def test_an_owner_who_was_removed_doesn_t_come_back_by_an_own_invitation(shared):
+def test_a_removed_owner_cannot_rejoin_through_their_own_invitation(shared):
     hub, dock = shared
     mallory = Visitor(hub, "mallory")
     path = _invite(Tool(hub, "mallory"), "dock", "m@b.c")
@@ -175,7 +175,7 @@ def test_an_owner_who_was_removed_doesn_t_come_back_by_an_own_invitation(shared)
         lambda c, dock, _: organisations.set_two_factor_required(c, dock, True),
     ],
 )
-def test_an_invitation_holds_while_its_inviter_could_make_it(shared, lose):
+def test_an_invitation_is_valid_only_while_its_inviter_has_permission(shared, lose):
     hub, dock = shared
     path = _invite(Tool(hub, "mallory"), "dock", "m@b.c", role="member")
     assert Visitor(hub).open(path).status == 200
@@ -183,7 +183,7 @@ def test_an_invitation_holds_while_its_inviter_could_make_it(shared, lose):
     assert Visitor(hub).open(path).status == 404
 
 
-def test_an_invitation_ends_with_the_access_token_that_made_it(shared):
+def test_an_invitation_is_revoked_with_the_access_token_that_created_it(shared):
     hub, _ = shared
     tool = Tool(hub, "mallory")
     made = tool.make_token("repo:admin", "ci").json
@@ -193,7 +193,7 @@ def test_an_invitation_ends_with_the_access_token_that_made_it(shared):
     assert Visitor(hub).open(path).status == 404
 
 
-def test_an_invitation_sent_again_is_whose_who_sent_it(shared):
+def test_a_resent_invitation_belongs_to_the_user_who_resent_it(shared):
     hub, dock = shared
     _invite(Tool(hub, "mallory"), "dock", "m@b.c", role="member")
     owner = Tool(hub, "alice")
@@ -203,7 +203,7 @@ def test_an_invitation_sent_again_is_whose_who_sent_it(shared):
     assert Visitor(hub).open(_links(again["invite_url"])[0]).status == 200
 
 
-def test_an_invitation_to_the_hub_ends_with_the_administrator_s_rights(closed):
+def test_a_hub_invitation_is_revoked_when_its_inviter_loses_admin_rights(closed):
     hub, _ = closed
     hub.user("deputy", admin=True)
     deputy = Visitor(hub, "deputy")

@@ -37,7 +37,7 @@ def _sign_up(hub, name):
     return visitor
 
 
-def test_an_address_is_confirmed_by_the_letter_s_button_once(mailing):
+def test_an_address_is_confirmed_once_through_the_confirmation_email(mailing):
     hub, receiver = mailing
     alice = _sign_up(hub, "alice")
     letter = receiver.next()
@@ -55,7 +55,7 @@ def test_an_address_is_confirmed_by_the_letter_s_button_once(mailing):
     assert receiver.next()["To"] == "other@example.org"
 
 
-def test_a_lost_password_is_set_anew_by_a_link_that_works_once(mailing):
+def test_a_lost_password_is_reset_with_a_single_use_link(mailing):
     hub, receiver = mailing
     carol = _sign_up(hub, "carol")
     receiver.next()
@@ -83,7 +83,7 @@ def test_a_newer_password_or_address_voids_the_link(mailing):
         assert lost.open(path).status == 404
 
 
-def test_the_answer_doesn_t_tell_whether_there_is_an_account(mailing):
+def test_the_response_does_not_reveal_whether_an_account_exists(mailing):
     hub, receiver = mailing
     pages = []
     for name in ("root-admin", "nobody", "nobody@example.org"):
@@ -94,7 +94,7 @@ def test_the_answer_doesn_t_tell_whether_there_is_an_account(mailing):
     assert receiver.is_empty
 
 
-def test_an_e_mail_address_does_for_a_name_everywhere(mailing):
+def test_an_email_address_works_as_a_username_everywhere(mailing):
     hub, receiver = mailing
     _sign_up(hub, "erin")
     receiver.next()
@@ -109,7 +109,7 @@ def test_an_e_mail_address_does_for_a_name_everywhere(mailing):
         assert answer.status == 200, answer.body
 
 
-def test_an_address_of_several_accounts_is_whose_who_confirmed_it(mailing):
+def test_a_shared_email_address_belongs_to_the_account_that_confirmed_it(mailing):
     hub, _ = mailing
     for name in ("twin-a", "twin-b"):
         hub.write(users.create, name, password_hash="x", email="twin@b.c")
@@ -118,13 +118,13 @@ def test_an_address_of_several_accounts_is_whose_who_confirmed_it(mailing):
     assert hub.read(users.find_by_email, "TWIN@b.c").name == "twin-b"
 
 
-def test_without_a_mail_server_the_page_names_the_other_way(harbour):
+def test_without_a_mail_server_the_page_explains_the_alternative(harbour):
     visitor = Visitor(harbour)
     assert "An administrator can set a new password" in visitor.open("/forgot")
     assert visitor.send("/forgot", name="alice").status == 501
 
 
-def test_an_invitation_comes_by_mail(mailing):
+def test_an_invitation_is_sent_by_email(mailing):
     hub, receiver = mailing
     admin = Visitor(hub, "root-admin")
     assert "share these links" not in admin.send("/admin/invitations", emails="frank@b.c")

@@ -5,7 +5,7 @@ import pytest
 from sampan.hub.web.views.live import LogAccessLost, _read_chunks
 
 
-async def test_a_line_written_after_the_loss_of_the_right_is_not_shown():
+async def test_a_line_written_after_permission_was_lost_is_not_shown():
     lost = []
 
     async def read(_offset, _size):

@@ -17,7 +17,7 @@ def _twice(visitor, path, **fields):
         return [future.result() for future in sent], other
 
 
-def test_a_double_click_makes_one_repository_and_says_so(eve):
+def test_a_double_click_creates_one_repository_and_reports_success(eve):
     eve.open("/new")
     answers, _ = _twice(eve, "/new", name="clicked")
     assert [answer.headers["Location"] for answer in answers] == ["/r/eve/clicked?note=created"] * 2
@@ -40,7 +40,7 @@ def test_a_double_click_signs_up_and_in(harbour):
     assert other.open("/settings").status == visitor.open("/settings").status == 200
 
 
-def test_what_was_refused_is_looked_at_again_and_so_is_what_comes_later(eve):
+def test_refused_and_later_submissions_are_processed_again(eve):
     eve.open("/new")
     for _ in range(2):
         assert eve.send("/new", name="NOT A NAME").status == 400
@@ -50,7 +50,7 @@ def test_what_was_refused_is_looked_at_again_and_so_is_what_comes_later(eve):
     assert "Starred" in eve.page
 
 
-def test_a_form_whose_session_has_ended_leads_back_after_signing_in(eve):
+def test_a_form_with_an_expired_session_redirects_back_after_sign_in(eve):
     eve.open("/new")
     body = f"form_token={eve.form_token}&name=late".encode()
     eve.cookies.pop("sampan_session")

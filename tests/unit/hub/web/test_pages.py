@@ -60,7 +60,7 @@ def test_signing_in_and_out(harbour):
     assert visitor.open("/settings").status == 303, "a closed session doesn't come back"
 
 
-def test_nothing_in_the_database_opens_a_session(harbour, alice):
+def test_no_value_in_the_database_works_as_a_session_cookie(harbour, alice):
     kept = [row.fingerprint for row in harbour.select(select(sessions))]
     assert kept
     assert alice.cookies["sampan_session"] not in kept
@@ -162,7 +162,7 @@ def test_a_repository_s_pages(harbour, alice, eve):
     assert alice.open(base).status == 404
 
 
-def test_the_command_on_the_overview_pulls_what_is_there(harbour, eve):
+def test_the_pull_command_on_the_overview_uses_an_existing_tag(harbour, eve):
     host = f"127.0.0.1:{harbour.port}"
     Tool(harbour, "alice").post("/v2/repositories/", name="versions")
     assert "docker pull" not in eve.open("/r/alice/versions")
@@ -175,7 +175,7 @@ def test_the_command_on_the_overview_pulls_what_is_there(harbour, eve):
     assert f"docker pull {host}/alice/versions<" in eve.open("/r/alice/versions")
 
 
-def test_tags_are_shown_and_removed_after_a_question(harbour, alice, eve):
+def test_tags_are_shown_and_removed_after_confirmation(harbour, alice, eve):
     for tag in ("one", "two", "three"):
         digest, layer = harbour.push("alice/tagpage", tag, who="alice")
     base = "/r/alice/tagpage/tags"
@@ -216,7 +216,7 @@ def test_access_tokens_are_shown_once(harbour, alice):
 
 
 @pytest.mark.parametrize("verb", ["switch", "remove"])
-def test_ending_a_token_with_all_rights_says_what_outlives_it(alice, verb):
+def test_revoking_a_full_access_token_reports_what_outlives_it(alice, verb):
     alice.submit("/settings/tokens", label="leaked", scope="repo:admin", life="30")
     path = re.search(r"/settings/tokens/[0-9a-f-]{36}", alice.page)[0]
     assert "that it created remain valid" in alice.send(f"{path}/{verb}", on="no")
@@ -273,7 +273,7 @@ def test_the_theme_is_remembered(harbour):
     assert "data-theme" not in visitor.send("/theme", theme="system", next="/explore")
 
 
-def test_redirects_stay_here():
+def test_redirects_to_other_sites_are_prevented():
     assert sanitize_redirect_path("/settings?a=b") == "/settings?a=b"
     elsewhere = ("//evil.example", "/\\evil.example", "https://evil.example", "javascript:alert(1)")
     assert {
@@ -311,7 +311,7 @@ def test_markdown():
     assert "<td><s>y</s></td>" in html
 
 
-def test_small_words():
+def test_sizes_counts_and_ages_are_formatted():
     sizes = {0: "0 B", 999: "999 B", 1500: "1.5 kB", 4157326: "4.2 MB", 10**13: "10.0 TB"}
     assert {size: format_size(size) for size in sizes} == sizes
     assert [count_text(n) for n in (7, 1200, 3_400_000)] == ["7", "1.2K", "3.4M"]

@@ -51,7 +51,7 @@ def _sign_in(hub, name):
     return visitor
 
 
-def test_signing_in_asks_for_a_code_that_counts_once(harbour, guarded):
+def test_signing_in_requires_a_single_use_code(harbour, guarded):
     name, _, phone, recovery = guarded
     visitor = _sign_in(harbour, name)
     code = phone.code()
@@ -66,7 +66,7 @@ def test_signing_in_asks_for_a_code_that_counts_once(harbour, guarded):
         assert answer.status == expected, "a recovery code, once"
 
 
-def test_programs_need_an_access_token(harbour, guarded):
+def test_api_clients_need_an_access_token(harbour, guarded):
     name, _visitor, phone, _ = guarded
     refused = harbour.knock(name)
     assert refused.status == 401
@@ -86,14 +86,14 @@ def test_programs_need_an_access_token(harbour, guarded):
     assert harbour.knock(name, value).status == 200
 
 
-def test_guesses_are_slowed(harbour, guarded):
+def test_code_guesses_are_throttled(harbour, guarded):
     name, *_ = guarded
     visitor = _sign_in(harbour, name)
     statuses = [visitor.press("/login/code", code="1").status for _ in range(6)]
     assert statuses == [401] * 5 + [429]
 
 
-def test_turning_off_asks_for_a_code_and_is_written_down(harbour, guarded):
+def test_disabling_two_factor_requires_a_code_and_is_audited(harbour, guarded):
     name, visitor, phone, _ = guarded
     assert visitor.send("/settings/codes", code="1", action="off").status == 400
     visitor.send("/settings/codes", code=phone.code(), action="renew")
@@ -107,13 +107,13 @@ def test_turning_off_asks_for_a_code_and_is_written_down(harbour, guarded):
         assert told in visitor.page
 
 
-def test_secrets_are_sealed_in_the_database(harbour, guarded):
+def test_secrets_are_encrypted_in_the_database(harbour, guarded):
     _, _, _phone, recovery = guarded
     stored = b"".join(path.read_bytes() for path in harbour.root.glob("hub.db*"))
     assert recovery[1].replace("-", "").encode() not in stored
 
 
-def test_recovery_codes_let_in_after_the_loss_of_the_sealing_key(harbour, guarded, monkeypatch):
+def test_recovery_codes_work_after_the_encryption_key_is_lost(harbour, guarded, monkeypatch):
     name, _, phone, recovery = guarded
     monkeypatch.setattr(phone._codes, "_sealer", SecretSealer(Fernet.generate_key()))
     for code, status in ((phone.code(), 401), (recovery[2], 200)):

@@ -22,7 +22,7 @@ async def test_a_slow_reader_loses_the_oldest():
         assert (await anext(reader), reader.pop_queued(5)) == (2, [3])
 
 
-async def test_keyed_locks_exclude_per_key_and_forget():
+async def test_keyed_locks_are_exclusive_per_key_and_drop_unused_keys():
     locks = KeyedLocks()
     order = []
 

@@ -5,7 +5,7 @@ from sampan.lib.concurrency import cleanup
 from sampan.lib.concurrency.workers import Workers
 
 
-async def test_the_limit_holds_for_work_that_hangs_in_a_thread(monkeypatch, caplog):
+async def test_the_timeout_applies_to_work_that_hangs_in_a_thread(monkeypatch, caplog):
     monkeypatch.setattr(cleanup, "CLEANUP_TIMEOUT_S", 0.05)
     release = threading.Event()
 

@@ -14,7 +14,7 @@ NIGHTLY = "0 3 * * *"
 ALWAYS = "* * * * *"
 
 
-def test_only_a_time_well_in_the_future_is_doubted():
+def test_only_a_time_far_in_the_future_is_distrusted():
     assert [is_in_future(NIGHT + by, NIGHT) for by in (-DAY, 0, MINUTE)] == [False] * 3
     assert is_in_future(NIGHT + 2 * MINUTE, NIGHT)
 
@@ -39,6 +39,6 @@ def test_a_due_time_follows_the_corrected_clock(schedule, now, due, expected):
     assert correct_due_time(NIGHT + due, NIGHT + now, find_next) == NIGHT + expected
 
 
-def test_what_is_never_due_stays_so():
+def test_a_due_time_of_never_is_unchanged():
     assert correct_due_time(0, NIGHT, parse_schedule(ALWAYS).find_next_after) == 0
     assert correct_due_time(NIGHT + DAY, NIGHT, lambda _: None) == NIGHT + DAY

@@ -34,7 +34,7 @@ def read(tmp_path, monkeypatch):
     return run
 
 
-async def test_the_answer_comes_back_as_json(read):
+async def test_the_result_is_returned_as_json(read):
     answer = read("return len(sys.stdin.buffer.read())", lambda file: file.write(b"x" * 300_000))
     assert await answer == b"300000"
 
@@ -53,12 +53,12 @@ async def test_a_reader_may_stop_early(read):
         ("os.kill(os.getpid(), signal.SIGKILL)", "exited with status -9"),
     ],
 )
-async def test_whatever_goes_wrong_is_a_reason(read, work, reason):
+async def test_every_failure_is_reported_with_a_reason(read, work, reason):
     with pytest.raises(ReaderFailed, match=reason):
         await read(work)
 
 
-async def test_what_can_not_be_sent_is_told_as_it_is(read):
+async def test_a_failure_to_send_the_input_is_raised_unchanged(read):
     def fail(_):
         raise FileNotFoundError("no layer")
 
@@ -66,7 +66,7 @@ async def test_what_can_not_be_sent_is_told_as_it_is(read):
         await read("return len(sys.stdin.buffer.read())", fail)
 
 
-async def test_who_leaves_ends_the_reader(read, tmp_path):
+async def test_cancelling_the_caller_terminates_the_reader(read, tmp_path):
     os.mkfifo(tmp_path / "pid")
     work = "Path(sys.argv[1], 'pid').write_text(str(os.getpid())); signal.pause()"
     task = asyncio.create_task(read(work))

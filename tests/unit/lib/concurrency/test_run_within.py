@@ -6,7 +6,7 @@ import pytest
 from sampan.lib.concurrency.workers import Workers
 
 
-async def test_a_call_that_hangs_is_given_up_and_costs_one_thread():
+async def test_a_hanging_call_times_out_and_occupies_one_thread():
     workers = Workers()
     answered = threading.Event()
     threads = []
@@ -27,12 +27,12 @@ async def test_a_call_that_hangs_is_given_up_and_costs_one_thread():
     assert await workers.run_with_timeout(20, look, key="/mnt/nas") == "seen"
 
 
-async def test_the_error_of_a_limited_call_is_the_callers():
+async def test_the_error_of_a_time_limited_call_is_propagated():
     with pytest.raises(ValueError, match="literal"):
         await Workers().run_with_timeout(20, int, "x")
 
 
-async def test_a_call_that_hangs_is_given_up_also_if_its_caller_has_left_before():
+async def test_a_hanging_call_times_out_even_if_its_caller_was_cancelled():
     workers = Workers()
     answered = threading.Event()
     call = asyncio.create_task(workers.run_with_timeout(0.05, answered.wait, key="/mnt/nas"))

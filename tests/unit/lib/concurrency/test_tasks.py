@@ -27,7 +27,7 @@ async def wait(ended):
         ended.append(True)
 
 
-async def test_what_fails_is_logged_and_done_again(caplog):
+async def test_a_failing_task_is_logged_and_retried(caplog):
     times = []
     done = asyncio.Event()
 
@@ -45,7 +45,7 @@ async def test_what_fails_is_logged_and_done_again(caplog):
     assert record.exc_info
 
 
-async def test_tasks_beside_end_with_the_body_and_a_failure_ends_it():
+async def test_background_tasks_stop_with_the_body_and_their_failure_cancels_it():
     ended = []
     async with background_tasks() as group:
         group.create_task(wait(ended))
@@ -74,7 +74,7 @@ async def test_a_failure_comes_after_the_last_item():
     assert sorted(map(str, results)) == ["0", "1", "2", "end"]
 
 
-async def test_a_reader_that_leaves_ends_the_work():
+async def test_closing_the_reader_cancels_the_work():
     ended = []
     reading = read_while_running(lambda: wait(ended), _numbers(), lambda: None)
     await anext(reading)
@@ -95,7 +95,7 @@ async def test_a_task_that_fails_after_the_body_is_the_groups_failure():
 
 
 @pytest.mark.parametrize("fails", [False, True])
-async def test_a_group_that_ends_its_own_tasks_heeds_a_cancellation_from_outside(fails):
+async def test_a_group_that_cancels_its_own_tasks_honors_external_cancellation(fails):
     ending = asyncio.Event()
 
     async def end_slowly():
@@ -133,7 +133,7 @@ async def test_a_signal_is_seen_while_the_loop_is_woken_a_thousand_times():
 
 
 @pytest.mark.parametrize("is_cancelled_again", [False, True])
-async def test_a_time_limit_ends_a_step_of_a_cancelled_task_s_clean_up(is_cancelled_again):
+async def test_a_timeout_interrupts_a_cleanup_step_of_a_cancelled_task(is_cancelled_again):
     async def clean_up():
         asyncio.current_task().cancel()
         with suppress(asyncio.CancelledError):

@@ -34,7 +34,7 @@ async def test_produced_raises_the_writers_failure_after_its_bytes():
     assert len(got) == 300_000
 
 
-async def test_a_reader_that_leaves_ends_the_writer():
+async def test_closing_the_reader_stops_the_writer():
     ended = []
 
     def write(out):
@@ -103,7 +103,7 @@ async def test_a_broken_source_fails_the_reader_and_wins_over_its_failure(own_fa
     assert len(seen) == 1
 
 
-async def test_cancelling_consumed_ends_the_reading_thread():
+async def test_cancelling_consumed_stops_the_reading_thread():
     ended = []
 
     def read(source):
@@ -136,7 +136,7 @@ async def test_no_stream_waits_for_the_end_of_others():
     assert await asyncio.gather(*writers, *readers) == [b""] * 20 + [None] * 20
 
 
-async def test_a_stream_that_is_cancelled_twice_closes_its_outlet_and_ends_its_thread():
+async def test_a_stream_cancelled_twice_closes_its_output_and_stops_its_thread():
     writers = []
     may_end = threading.Event()
     closed = asyncio.Event()

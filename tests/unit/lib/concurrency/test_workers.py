@@ -7,7 +7,7 @@ import pytest
 from sampan.lib.concurrency.workers import Workers, await_completion
 
 
-async def test_result_and_failure_come_back():
+async def test_results_and_exceptions_are_propagated():
     workers = Workers()
     assert await workers.run(sum, [1, 2]) == 3
     with pytest.raises(ZeroDivisionError):
@@ -33,7 +33,7 @@ async def test_a_cancelled_caller_waits_until_the_call_is_done():
     assert (task.cancelled(), len(finished)) == (True, 2)
 
 
-def test_many_that_end_at_once_each_get_their_own_result():
+def test_calls_that_finish_together_each_get_their_own_result():
     async def main(workers, first):
         results = await asyncio.gather(
             *(workers.run(pow, first + number, 2) for number in range(300))
@@ -45,7 +45,7 @@ def test_many_that_end_at_once_each_get_their_own_result():
         asyncio.run(main(workers, first))
 
 
-def test_a_failure_that_no_future_takes_keeps_nobody_else_waiting():
+def test_an_exception_that_a_future_rejects_does_not_block_other_calls():
     async def main():
         workers = Workers(1)
         lost = asyncio.create_task(workers.run(next, iter(())))
@@ -60,7 +60,7 @@ def test_a_failure_that_no_future_takes_keeps_nobody_else_waiting():
     loop.close()
 
 
-async def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
+async def test_hanging_calls_do_not_block_other_calls(monkeypatch):
     monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_THRESHOLD_S", 0.05)
     release = threading.Event()
     workers = Workers(2)
@@ -75,7 +75,7 @@ async def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
     assert all(await asyncio.gather(*hanging))
 
 
-async def test_a_set_of_one_thread_stays_one(monkeypatch):
+async def test_a_single_thread_pool_does_not_grow(monkeypatch):
     monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_THRESHOLD_S", 0.01)
     at_it = []
 

@@ -24,7 +24,7 @@ def test_offsets_are_converted():
     assert gotime.parse_ns("1970-01-01T00:00:00-00:30") == 1800 * NANOS
 
 
-def test_moments_take_seconds_durations_and_dates():
+def test_timestamps_accept_seconds_durations_and_dates():
     assert gotime.parse_since_until_ns("12.5") == 12_500_000_000
     assert gotime.parse_since_until_ns("1h", now=7200 * NANOS) == 3600 * NANOS
     assert gotime.parse_since_until_ns("1970-01-02") == 86400 * NANOS

@@ -82,7 +82,7 @@ def test_renders_as_go(text, expected):
         ('{{"x}}', "template: :1: unterminated quoted string"),
     ],
 )
-def test_parse_errors_are_gos(text, message):
+def test_parse_errors_match_go(text, message):
     with pytest.raises(TemplateError) as caught:
         Template(text)
     assert str(caught.value) == message
@@ -98,7 +98,7 @@ def test_parse_errors_are_gos(text, message):
         ('eq 1 "a"', 2, "error calling eq: incompatible types for comparison"),
     ],
 )
-def test_execution_errors_are_gos(action, column, reason):
+def test_execution_errors_match_go(action, column, reason):
     with pytest.raises(TemplateError) as caught:
         Template("{{" + action + "}}").render(DATA)
     assert str(caught.value) == f'template: :1:{column}: executing "" at <{action}>: {reason}'

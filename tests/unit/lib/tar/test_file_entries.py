@@ -29,7 +29,7 @@ def test_devices_have_their_numbers():
     assert find_kind(facts) is TarKind.CHARACTER
 
 
-def test_a_socket_is_nothing(tmp_path):
+def test_a_socket_has_no_entry(tmp_path):
     with socket.socket(socket.AF_UNIX) as made:
         made.bind(str(tmp_path / "s"))
         assert find_kind((tmp_path / "s").stat()) is None

@@ -45,7 +45,7 @@ TWO_FILES = packed(file("a", b"x" * 1000), file("b", b"y"), fmt=tarfile.USTAR_FO
 
 @pytest.mark.parametrize("fmt", FORMATS)
 @pytest.mark.parametrize("step", [1 << 20, 700, 511, 13])
-def test_members_and_data_come_back(fmt, step):
+def test_members_and_data_round_trip(fmt, step):
     long = "/".join(["directory"] * 12) + "/file"
     data = packed(
         file("a", b"hello", mode=0o4755, uid=7, gid=8, mtime=1234),
@@ -73,7 +73,7 @@ def test_members_and_data_come_back(fmt, step):
 
 
 @pytest.mark.parametrize("fmt", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
-def test_long_names_and_large_owners_of_both_families(fmt):
+def test_long_names_and_large_owners_in_gnu_and_pax_formats(fmt):
     name = "n" * 300
     link = "l" * 300
     owners = {"uid": 3_000_000_000, "gid": 2**31}
@@ -119,7 +119,7 @@ def test_sparse_files_of_gnu_tar(tmp_path, version, pieces):
         assert entry.size_bytes == target.stat().st_size
 
 
-def test_global_headers_and_data_not_read_are_passed_over():
+def test_global_headers_and_unread_data_are_skipped():
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w", pax_headers={"comment": "c"}) as archive:
         for name in "ab":
@@ -177,7 +177,7 @@ def test_broken_pax_records_are_refused(body):
         parse_pax_records(body)
 
 
-def test_what_is_written_is_what_tarfile_reads():
+def test_written_archives_are_readable_by_tarfile():
     out = io.BytesIO()
     writer = TarWriter(out)
     long = "d" * 90 + "/" + "f" * 90
@@ -208,7 +208,7 @@ def test_pax_record_lengths_count_themselves():
     assert entry.xattrs == xattrs
 
 
-def test_a_file_that_shrinks_while_being_written_is_filled_up():
+def test_a_file_that_shrinks_while_being_written_is_padded():
     out = io.BytesIO()
     writer = TarWriter(out)
     writer.add(TarEntry(name="a", size_bytes=1000), io.BytesIO(b"x" * 10))
@@ -242,5 +242,5 @@ def test_sparse_maps_without_an_end_are_refused_at_once(data):
 
 
 @pytest.mark.parametrize("block", [bytes(512), b"\xff" * 512, bytes(range(256)) * 2])
-def test_a_headers_sum_is_exact(block):
+def test_the_header_checksum_is_exact(block):
     assert sum_bytes(block) == sum(block)

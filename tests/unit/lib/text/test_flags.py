@@ -33,7 +33,7 @@ FLAGS = (
         ("--alias=a,b --alias c -p 1,2", {"alias": ["a", "b", "c"], "publish": ["1,2"]}, ""),
     ],
 )
-def test_words_are_read_as_gos_pflag_reads_them(line, values, rest):
+def test_arguments_are_parsed_like_go_pflag(line, values, rest):
     flags, others = parse(FLAGS, line.split())
     read = {bool: flags.get_bool, list: flags.get_list, str: flags.get_text, int: flags.get_int}
     assert {name: read[type(value)](name) for name, value in values.items()} == values

@@ -88,7 +88,7 @@ async def test_a_gzip_may_be_split_anywhere():
         assert await read(map(packed.__getitem__, map(slice, cuts, cuts[1:])), "gzip") == plain * 2
 
 
-async def test_a_bomb_comes_in_small_pieces_and_is_left_at_the_limit():
+async def test_a_gzip_bomb_is_read_in_small_chunks_and_stops_at_the_limit():
     bomb = [gzip.compress(bytes(10 << 20)) * 100]
     async with receive(bomb, "gzip") as response:
         assert len(await anext(read_chunks(response))) == PIECE_BYTES
@@ -98,17 +98,17 @@ async def test_a_bomb_comes_in_small_pieces_and_is_left_at_the_limit():
 
 
 @pytest.mark.parametrize(("most", "expected"), [(100, b"onetwo"), (4, b"onet")])
-async def test_a_body_in_several_pieces_is_read_up_to_the_limit(most, expected):
+async def test_a_body_in_several_chunks_is_read_up_to_the_limit(most, expected):
     async with receive([b"one", b"two"]) as response:
         assert await read_up_to(response, most) == expected
 
 
-async def test_the_start_of_a_damaged_gzip_is_still_an_answer():
+async def test_the_start_of_a_damaged_gzip_is_still_returned():
     async with receive([PACKED[:-6]], "gzip") as response:
         assert await read_up_to(response, 10_000) == TEXT
 
 
-def test_who_unpacks_bodies_has_a_session_that_does_not():
+def test_callers_that_decompress_bodies_disable_automatic_decompression():
     sources = {path: path.read_text() for path in Path(sampan.__file__).parent.rglob("*.py")}
     users = {path for path, text in sources.items() if "lib.web.bodies" in text}
     assert not {path for path in users if "aiohttp.ClientSession(" in sources[path]}

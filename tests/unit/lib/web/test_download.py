@@ -51,7 +51,7 @@ def surroundings(monkeypatch, tmp_path):
     return monkeypatch
 
 
-async def test_passwords_of_netrc_stay_at_home():
+async def test_netrc_passwords_are_never_sent():
     async with Server().running() as server:
         assert await fetch(f"http://{server.host}/x") == (200, b"hi")
     (head,) = server.heads
@@ -70,7 +70,7 @@ async def test_proxies_of_the_environment_are_used_with_their_own_password_only(
     assert "authorization" not in second.lower()
 
 
-async def test_a_proxy_that_is_asked_by_tls_shows_its_certificate(surroundings, tmp_path):
+async def test_the_certificate_of_an_https_proxy_is_verified(surroundings, tmp_path):
     authority = trustme.CA()
     authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
@@ -86,7 +86,7 @@ async def test_a_proxy_that_is_asked_by_tls_shows_its_certificate(surroundings, 
 @pytest.mark.parametrize(
     ("options", "sent"), [({}, "Basic "), ({"authorization": "Bearer t"}, "Bearer t\r\n")]
 )
-async def test_a_password_in_the_url_or_an_authorization_stays_with_its_server(options, sent):
+async def test_url_passwords_and_authorization_are_not_sent_to_other_servers(options, sent):
     async with Server().running() as first, Server().running() as second:
         first.answer = f"302 Found\r\nLocation: http://{second.host}/y\r\n\r\n"
         assert await fetch(f"http://ann:secret@{first.host}/x", **options) == (200, b"hi")
@@ -94,14 +94,14 @@ async def test_a_password_in_the_url_or_an_authorization_stays_with_its_server(o
     assert "authorization" not in second.heads[0].lower()
 
 
-async def test_redirects_have_an_end():
+async def test_redirects_are_limited():
     async with Server().running() as server:
         server.answer = "302 Found\r\nLocation: /again\r\n\r\n"
         with pytest.raises(TooManyRedirects):
             await fetch(f"http://{server.host}/x")
 
 
-async def test_the_escapes_of_signed_addresses_stay_as_they_are():
+async def test_percent_escapes_of_signed_urls_are_preserved():
     async with Server().running() as first, Server().running() as second:
         first.answer = f"302 Found\r\nLocation: http://{second.host}/%7ey?s=a%2Fb%3a\r\n\r\n"
         await fetch(f"http://{first.host}/x?s=%2F")

@@ -28,7 +28,7 @@ from sampan.lib.web.url_secrets import redact_address
         ("reg.corp", "http://name:word@reg.corp/"),
     ],
 )
-def test_what_is_asked_directly(no_proxy, url):
+def test_urls_that_bypass_the_proxy(no_proxy, url):
     assert Proxies("http://p:1", "http://p:1", no_proxy).find(url) is None
 
 
@@ -47,7 +47,7 @@ def test_what_is_asked_directly(no_proxy, url):
         (":443", "https://reg.corp/"),
     ],
 )
-def test_what_goes_through_the_proxy(no_proxy, url):
+def test_urls_that_use_the_proxy(no_proxy, url):
     assert Proxies("http://p:1", "http://p:2", no_proxy).find(url) == "http://p:2"
 
 
@@ -57,7 +57,7 @@ def test_a_proxy_without_a_scheme_speaks_http():
     assert proxies.find("https://reg.corp/") is None
 
 
-def test_variables_in_capitals_come_first():
+def test_uppercase_environment_variables_take_precedence():
     environment = {"HTTP_PROXY": "a", "http_proxy": "b", "https_proxy": "c", "NO_PROXY": ""}
     assert read_proxies(environment) == Proxies("a", "c", "")
 

@@ -21,6 +21,6 @@ def test_names_and_passwords_are_hidden(text, shown):
     assert redact_credentials(text) == shown
 
 
-def test_a_long_text_takes_no_time():
+def test_redacting_a_long_text_is_fast():
     text = "http://" + "a:" * 200_000
     assert redact_credentials(text) == text

@@ -24,5 +24,5 @@ def test_a_listener_is_listed_without_its_connections(family, address, has_sock_
     assert matching == [ListeningSocket(port, inodes[0], is_loopback=True)]
 
 
-def test_a_process_that_has_ended_has_no_listeners():
+def test_an_exited_process_has_no_listeners():
     assert list_tcp_listeners(1 << 30) == []

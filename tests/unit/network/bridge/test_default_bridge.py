@@ -22,11 +22,11 @@ def test_range_and_gateway_are_as_set():
     assert pool.aux == {"DefaultGatewayIPv4": "10.9.0.254"}
 
 
-def test_what_lies_outside_of_the_bridge_is_refused():
+def test_addresses_outside_the_bridge_subnet_are_refused():
     for settings in ({"fixed_cidr": "10.8.0.0/24"}, {"default_gateway": "10.8.0.1"}):
         with pytest.raises(InvalidArgument, match=r"10\.8\.0"):
             settled(**settings)
 
 
-def test_a_range_does_not_move_somebody_elses_bridge():
+def test_a_range_does_not_change_the_subnet_of_a_foreign_bridge():
     assert settled(adopted=True, fixed_cidr="10.8.0.0/24") == BRIDGE

@@ -13,7 +13,7 @@ def options(text):
     return {OPTION_SYSCTLS: text}
 
 
-def test_the_interfaces_name_is_put_in():
+def test_the_interface_name_is_substituted():
     text = "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.neigh.ifname.gc_stale_time=30"
     assert list_interface_sysctls(options(text), "eth0.5") == [
         ("net/ipv4/conf/eth0.5/log_martians", "1"),
@@ -35,7 +35,7 @@ def test_the_interfaces_name_is_put_in():
         "kernel.ipv4.conf.IFNAME.x=1",
     ],
 )
-def test_what_is_no_setting_of_an_interface_is_refused(text):
+def test_a_non_interface_sysctl_is_refused(text):
     with pytest.raises(InvalidArgument, match="unrecognised network interface sysctl"):
         list_interface_sysctls(options(text), "eth0")
 

@@ -31,7 +31,7 @@ def test_host_has_names_but_containers_come_first():
     assert answered(query("web"), view).endswith(b"\x0a\0\0\2")
 
 
-def test_servers_that_give_up_are_known():
+def test_servfail_refused_and_empty_responses_count_as_failures():
     packet = query("x")
     question = dns.parse_question(packet)
     codes = {code: dns.build_response(packet, question, code=code) for code in (0, 2, 3, 5)}
@@ -44,7 +44,7 @@ def test_question_is_parsed():
     assert (question.name, question.kind) == ("a.Bc", dns.AAAA)
 
 
-def test_what_is_no_plain_query_is_ignored():
+def test_a_non_standard_query_is_ignored():
     for packet in (b"", b"x" * 11, query("a", flags=0x8000), query("a", flags=0x0800)):
         assert dns.parse_question(packet) is None
     assert dns.parse_question(query("a", questions=2)) is None
@@ -66,7 +66,7 @@ def test_known_name_without_such_an_address_is_answered_empty():
     assert struct.unpack_from(">HHHHHH", response)[1:4] == (0x8180, 1, 0)
 
 
-def test_unknown_names_go_outside_or_dont_exist():
+def test_unknown_names_are_forwarded_or_get_nxdomain():
     assert answered(query("nosuch")) is None
     response = answered(query("nosuch"), DnsView({"n1": "net"}, forwards=False))
     assert response[3] & 15 == dns.NXDOMAIN

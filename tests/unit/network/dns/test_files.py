@@ -31,12 +31,12 @@ def test_without_ipv6_localhost_is_no_ipv6_address():
     assert render_hosts(hostname="web", ipv6=False) == "127.0.0.1\tlocalhost\n"
 
 
-def test_a_hostname_with_its_domain_is_known_by_its_first_word_too():
+def test_a_fully_qualified_hostname_also_resolves_by_its_first_label():
     text = render_hosts(hostname="db.corp.test", addresses=["172.17.0.2"])
     assert text.endswith("172.17.0.2\tdb.corp.test db\n")
 
 
-def test_resolv_conf_takes_over_what_the_host_says():
+def test_resolv_conf_inherits_the_host_settings():
     host = "# comment\nnameserver 10.0.0.53 # ours\nsearch a.test b.test\noptions edns0\n"
     assert render_resolv_conf(host) == "nameserver 10.0.0.53\nsearch a.test b.test\noptions edns0\n"
 
@@ -47,7 +47,7 @@ def test_loopback_servers_are_left_out_and_replaced_if_none_is_left():
     assert render_resolv_conf("nameserver ::1\n") == "nameserver 8.8.8.8\nnameserver 8.8.4.4\n"
 
 
-def test_what_was_asked_for_overrides_part_by_part():
+def test_requested_dns_settings_override_field_by_field():
     text = render_resolv_conf(
         "nameserver 10.0.0.53\nsearch host.test\n",
         servers=["9.8.7.6"],

@@ -20,7 +20,7 @@ def resolve(names, name, view=VIEW):
     return [endpoint.ipv4 for endpoint in names.resolve(view, name)]
 
 
-def test_shared_name_goes_with_the_last_endpoint_that_has_it(names):
+def test_a_shared_name_is_removed_with_its_last_endpoint(names):
     names.add(OTHER)
     assert resolve(names, "www.") == ["10.0.0.2", "10.0.0.3"]
     names.remove(SandboxEndpoint("e1", "n1", "net"))  # its id is enough
@@ -30,7 +30,7 @@ def test_shared_name_goes_with_the_last_endpoint_that_has_it(names):
     assert resolve(names, "www") == []
 
 
-def test_names_and_links_count_within_their_network(names):
+def test_names_and_links_are_scoped_to_their_network(names):
     names.add(SandboxEndpoint("e3", "n2", "other", ipv4="10.1.0.3", dns_names=("far",)))
     assert (resolve(names, "web.net"), resolve(names, "far")) == (["10.0.0.2"], [])
     view = DnsView({"n1": "net", "n2": "other"}, {("n1", "x"): "web", ("n1", "y"): "far"})
@@ -43,7 +43,7 @@ def test_renamed_endpoint_has_its_new_names_only(names):
     assert names.resolve_reverse(VIEW, "10.0.0.2") == "site.net"
 
 
-def test_address_that_another_endpoint_has_taken_stays_its(names):
+def test_an_address_reused_by_another_endpoint_remains_assigned_to_it(names):
     names.add(replace(OTHER, ipv4="10.0.0.2"))
     for _ in range(2):  # again: nothing is left to remove
         names.remove(WEB)

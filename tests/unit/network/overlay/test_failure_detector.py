@@ -43,7 +43,7 @@ def topology():
     return Topology(vtep=ends[2], networks=(app, mesh), mesh=(port,))
 
 
-def test_nothing_leads_to_a_silent_node_that_can_still_be_asked():
+def test_an_unresponsive_node_gets_no_traffic_but_can_still_be_probed():
     whole = topology()
     led = exclude_nodes(whole, {"192.0.2.3"})
     assert led.networks[0].services[0].backends == ("10.0.1.2", "10.0.1.3")
@@ -65,7 +65,7 @@ def test_nothing_leads_to_a_silent_node_that_can_still_be_asked():
         ("-" * (MAX_MISSED_PROBES + INITIAL_GRACE_PROBES), True),
     ],
 )
-def test_silence_is_many_lost_answers_in_a_row(rounds, is_silent):
+def test_a_node_is_unresponsive_after_many_consecutive_lost_replies(rounds, is_silent):
     silence = FailureDetector()
     for answer in rounds:
         silence.record_round(["b"], {"b"} if answer == "+" else set())
@@ -74,7 +74,7 @@ def test_silence_is_many_lost_answers_in_a_row(rounds, is_silent):
     assert not silence.unreachable
 
 
-def test_a_large_swarm_is_asked_in_turns():
+def test_a_large_swarm_is_probed_round_robin():
     nodes = {f"end{number}": f"10.0.{number // 250}.{number % 250}" for number in range(150)}
     watch = NodeProber(nodes=lambda: nodes, run_in_sandbox=None, on_change=None)
     turns = [watch._choose_next(nodes) for _ in range(3)]
@@ -82,13 +82,13 @@ def test_a_large_swarm_is_asked_in_turns():
     assert {**turns[0], **turns[1], **turns[2]} == nodes
 
 
-def test_a_question_has_a_right_checksum():
+def test_a_probe_has_a_valid_checksum():
     message = make_echo_request(bytes(range(16)))
     words = [int.from_bytes(message[at : at + 2], "big") for at in range(0, len(message), 2)]
     assert sum(words) % 0xFFFF == 0  # the sum in ones' complement has all bits set
 
 
-def test_who_can_not_be_asked_any_more_is_not_silent():
+def test_a_node_that_can_no_longer_be_probed_is_not_marked_unresponsive():
     """A manager of an older version doesn't say whom to ask; or this node may not ask at all."""
     heard = []
     nodes = {"b": "192.0.2.2"}

@@ -45,7 +45,7 @@ def test_a_port_that_keeps_its_clients_addresses():
     assert rules(text, "fit") == ["tcp flags & syn == syn tcp option maxseg size set 1410"]
 
 
-def test_answers_go_back_through_the_node_that_was_asked():
+def test_replies_return_through_the_ingress_node():
     text = render_return_rules("eth0", ["10.0.0.2", "10.0.0.3"])
     assert rules(text, "come")[0] == (
         'iifname "eth0" ct direction original ct mark set ether saddr map '
@@ -99,7 +99,7 @@ def test_names(name, expected):
     ("address", "name"),
     [("10.0.1.2", "web.front"), ("10.0.1.3", "web.1.x.front"), ("10.0.1.77", "")],
 )
-def test_reverse(address, name):
+def test_reverse_lookups(address, name):
     table = NameTable()
     table.set_swarm_names("n", *build_names(STATE))
     assert table.resolve_reverse(DnsView({"n": "front"}), address) == name

@@ -22,7 +22,7 @@ class FakeZones:
         return ""
 
 
-def test_bridges_are_trusted_as_long_as_they_are_there():
+def test_bridges_are_trusted_as_long_as_they_exist():
     zones = FakeZones()
     firewalld = Firewalld(zones)
     firewalld.trust(["br0", "br1"])
@@ -34,13 +34,13 @@ def test_bridges_are_trusted_as_long_as_they_are_there():
     assert zones.zones == {"trusted": ["br2"]}
 
 
-def test_a_zone_that_somebody_chose_stays():
+def test_a_manually_chosen_zone_is_retained():
     zones = FakeZones(dmz=["br0"])
     Firewalld(zones).trust(["br0"])
     assert zones.zones == {"trusted": [], "dmz": ["br0"]}
 
 
-def test_what_failed_can_be_tried_again():
+def test_a_failed_change_can_be_retried():
     zones = FakeZones()
     firewalld = Firewalld(zones)
     zones.running = False

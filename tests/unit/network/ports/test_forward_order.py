@@ -24,7 +24,7 @@ NEIGHBOUR = ForwardRule("sampan_1")
         ([DROP], "accept", True),
     ],
 )
-def test_a_chain_closes_by_its_policy_or_by_a_last_word(rows, policy, closing):
+def test_a_chain_denies_by_its_policy_or_by_a_final_catch_all_rule(rows, policy, closing):
     assert drops_by_default(rows, policy) is closing
 
 
@@ -40,7 +40,7 @@ def test_a_chain_closes_by_its_policy_or_by_a_last_word(rows, policy, closing):
         ([OURS, RULE], None),
     ],
 )
-def test_in_iptables_ours_follows_the_administrators_chain(rows, index):
+def test_in_iptables_our_rule_follows_the_docker_user_chain(rows, index):
     assert find_iptables_position(rows, "sampan") == index
 
 
@@ -55,5 +55,5 @@ def test_in_iptables_ours_follows_the_administrators_chain(rows, index):
         ([DROP, OURS], 0),
     ],
 )
-def test_elsewhere_ours_comes_after_every_rule_but_the_last_word(rows, index):
+def test_elsewhere_our_rule_follows_every_rule_but_the_final_catch_all(rows, index):
     assert find_native_position(rows, "sampan") == index

@@ -26,14 +26,14 @@ def test_a_port_is_published_where_it_can_be_reached(target, host_ip, default, e
     assert choose_host_addresses(PortRequest("tcp", 80, host_ip), target, default) == expected
 
 
-def test_ipv6_where_the_host_speaks_it_and_somebody_carries_it():
+def test_ipv6_is_published_if_the_host_supports_it_and_a_rule_or_proxy_forwards_it():
     plain = PortRequest("tcp", 80)
     assert choose_host_addresses(plain, BOTH, "0.0.0.0", has_ipv6=False) == ["0.0.0.0"]
     assert choose_host_addresses(PortRequest("udp", 80), FOUR, "0.0.0.0") == ["0.0.0.0", "::"]
     assert choose_host_addresses(PortRequest("sctp", 80), FOUR, "0.0.0.0") == ["0.0.0.0"]
 
 
-def test_what_neither_rules_nor_relays_carry_is_refused():
+def test_a_port_that_neither_rules_nor_the_userland_proxy_forward_is_refused():
     with pytest.raises(Unsupported, match="the container has no IPv4 address"):
         choose_host_addresses(PortRequest("tcp", 80, "127.0.0.1"), SIX, "0.0.0.0")
     for target, host_ip in ((BOTH, "::1"), (FOUR, "fd01::1")):

@@ -49,7 +49,7 @@ def test_source_address_and_trusted_interfaces_of_a_bridge():
         ("fd01::1", "fd00::2", "ip6 t addrports { fd01::1 . tcp . 8080 : fd00::2 . 80 }"),
     ],
 )
-def test_port_stands_in_the_map_of_its_address(host_ip, target, element):
+def test_a_port_is_in_the_map_of_its_address(host_ip, target, element):
     rule = PortRule("tcp", host_ip, 8080, target, 80)
     assert render_port_element("t", "add", rule) == f"add element {element}\n"
     assert " : " not in render_port_element("t", "delete", rule)

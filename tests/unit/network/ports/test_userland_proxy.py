@@ -56,7 +56,7 @@ async def ask(port, data):
     return answer
 
 
-async def test_each_side_may_end_before_the_other():
+async def test_each_side_may_half_close():
     async with relayed(echo) as port:
         assert await ask(port, b"world") == b"hello world"
         assert await ask(port, MANY) == b"hello " + MANY
@@ -106,7 +106,7 @@ async def test_client_waits_until_the_container_listens():
     server.close()
 
 
-async def test_a_container_that_refuses_or_isnt_there_ends_the_connection(monkeypatch):
+async def test_a_refusing_or_missing_container_closes_the_connection(monkeypatch):
     monkeypatch.setattr("sampan.network.ports.userland_proxy.REFUSED_RETRY_TIMEOUT_S", 0)
     for target in ("127.0.0.2", ""):
         async with relayed(echo, target=target) as port:
@@ -116,7 +116,7 @@ async def test_a_container_that_refuses_or_isnt_there_ends_the_connection(monkey
             writer.close()
 
 
-async def test_connections_end_with_the_relay():
+async def test_connections_close_with_the_proxy():
     async with relayed(echo) as port:
         reader, writer = await asyncio.open_connection("::1", port)
         assert await reader.read(6) == b"hello "
@@ -145,7 +145,7 @@ async def ask_by_packet(address, text):
                     return await asyncio.get_running_loop().sock_recv(client, 99)
 
 
-async def test_packets_find_their_way_back_and_idle_clients_make_room(monkeypatch):
+async def test_udp_replies_reach_their_client_and_idle_clients_are_evicted(monkeypatch):
     monkeypatch.setattr(relay_udp, "IDLE_TIMEOUT_S", 0.2)
     loop = asyncio.get_running_loop()
     server, _ = await loop.create_datagram_endpoint(Shout, ("127.0.0.1", 0))

@@ -32,7 +32,7 @@ def read_in_blocks(program, size):
     return [(package.name, package.version) for package in read_go(blocks, "app")]
 
 
-def test_modules_whatever_the_blocks_are():
+def test_modules_are_found_regardless_of_block_boundaries():
     expected = [
         *(("stdlib", "1.24.1"), ("ex.org/app", "")),
         *(("ex.org/a", "v1.0.0"), ("ex.org/new", "v2.1.0")),
@@ -42,6 +42,6 @@ def test_modules_whatever_the_blocks_are():
         assert read_in_blocks(program, size) == expected
 
 
-def test_other_programs_name_none():
+def test_non_go_binaries_have_no_modules():
     assert read_in_blocks(b"\x7fELF" + bytes(999), 100) == []
     assert read_in_blocks(make_program()[:650], 100) == []

@@ -83,7 +83,7 @@ def test_installed_packages(tmp_path, form):
 
 
 @pytest.mark.parametrize("data", [b"", b"RpmP", b"SQLite format 3\0" + bytes(90), b"SQLite"])
-def test_damaged_databases_hold_nothing(data):
+def test_damaged_databases_yield_no_packages(data):
     assert list(find_reader(PATHS["ndb"])(data, "x")) == []
 
 
@@ -102,7 +102,7 @@ def test_the_berkeley_database_of_older_releases():
     assert len(list(find_reader(path)(damaged, path))) <= 2
 
 
-def test_a_view_is_no_database(tmp_path):
+def test_an_sql_view_is_not_read_as_a_package_table(tmp_path):
     with closing(sqlite3.connect(tmp_path / "db")) as connection:
         connection.execute(
             "CREATE VIEW Packages AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n)"

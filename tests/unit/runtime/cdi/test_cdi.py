@@ -66,7 +66,7 @@ def cdi(*names):
         ({"deviceNodes": [{"path": "/d", "permissions": "x"}]}, {}, "permissions"),
     ],
 )
-def test_a_bad_file_is_reported_and_the_others_count(tmp_path, edits, more, fault):
+def test_a_bad_file_is_reported_and_the_others_are_loaded(tmp_path, edits, more, fault):
     path = tmp_path / "bad.json"
     write(path, {"a": edits})
     path.write_text(json.dumps(json.loads(path.read_text()) | more))
@@ -84,7 +84,7 @@ def test_a_file_that_is_no_specification_is_reported(tmp_path, name, text):
     assert len(read_catalog([str(tmp_path)]).faults) == 1
 
 
-def test_the_later_folder_wins_and_a_device_in_two_files_of_a_folder_is_gone(tmp_path):
+def test_the_later_directory_wins_and_a_device_in_two_files_of_a_directory_is_gone(tmp_path):
     write(tmp_path / "weak/1.json", {"a": ENV, "b": ENV})
     write(tmp_path / "weak/2.yaml", {"b": ENV})
     write(tmp_path / "weak/3.yml", {"c": ENV})

@@ -48,7 +48,7 @@ def test_a_container_that_died_before_its_start_is_left_to_crun(quick, state):
 
 
 @pytest.mark.parametrize("hierarchies", [("memory", "pids"), ("",)])
-def test_nothing_is_left_of_a_container_that_ended(quick, state, tmp_path, hierarchies):
+def test_an_exited_container_leaves_nothing(quick, state, tmp_path, hierarchies):
     directories = groups(tmp_path, *hierarchies)
     if hierarchies == ("",):
         (tmp_path / "cgroup/cgroup.controllers").touch()

@@ -15,10 +15,10 @@ def test_a_file_is_read_and_replaced_whole(tmp_path):
         assert files.read(path) == content
 
 
-def test_what_the_kernel_makes_up_has_no_size_but_content():
+def test_kernel_pseudo_files_are_read_despite_a_size_of_zero():
     assert files.read("/proc/self/stat").startswith(b"%d " % os.getpid())
 
 
-def test_a_file_that_is_not_there_is_told(tmp_path):
+def test_a_missing_file_is_reported(tmp_path):
     with pytest.raises(FileNotFoundError):
         files.read(str(tmp_path / "none"))

@@ -58,7 +58,7 @@ def path(tmp_path):
         b"\n\n\n",
     ],
 )
-def test_text_comes_back_as_it_was(path, text):
+def test_text_round_trips_unchanged(path, text):
     write_log(path, text)
     assert texts(path).encode() == text
     assert len(rows(path)) == text.count(b"\n")
@@ -69,7 +69,7 @@ def test_invalid_utf8_is_replaced(path):
     assert texts(path) == "a\ufffdb\n"
 
 
-def test_a_record_has_dockers_members_in_dockers_order(path):
+def test_a_record_has_the_docker_fields_in_the_docker_order(path):
     log = LogFile(str(path), attrs='{"tag":"t"}')
     log.write("stderr", b"x\n")
     row = path.read_text()
@@ -77,7 +77,7 @@ def test_a_record_has_dockers_members_in_dockers_order(path):
     assert row.endswith('Z"}\n')
 
 
-def test_lines_wait_for_their_end_but_not_for_the_other_stream(path):
+def test_partial_lines_are_buffered_per_stream(path):
     log = LogFile(str(path))
     log.write("stdout", b"half")
     log.write("stderr", b"whole\n")
@@ -89,7 +89,7 @@ def test_lines_wait_for_their_end_but_not_for_the_other_stream(path):
 
 @pytest.mark.parametrize("size", [LINE_BYTES - 1, LINE_BYTES, LINE_BYTES + 1, 5 * LINE_BYTES + 7])
 @pytest.mark.parametrize("step", [1000, 65536])
-def test_long_lines_are_cut_and_only_the_last_piece_has_a_newline(path, size, step):
+def test_long_lines_are_split_and_only_the_last_chunk_has_a_newline(path, size, step):
     text = b"x" * size + b"\nnext\n"
     write_log(path, *(text[start : start + step] for start in range(0, len(text), step)))
     pieces = [row["log"] for row in rows(path)]
@@ -98,14 +98,14 @@ def test_long_lines_are_cut_and_only_the_last_piece_has_a_newline(path, size, st
     assert sum(piece.endswith("\n") for piece in pieces) == 2
 
 
-def test_cutting_spares_characters(path):
+def test_splitting_does_not_break_multibyte_characters(path):
     text = "a" + "ä" * LINE_BYTES + "\n"
     write_log(path, text.encode())
     assert texts(path) == text
 
 
 @pytest.mark.parametrize("files", [["x.log"], ["x.log", "x.log.1", "x.log.2"]])
-def test_rotation_keeps_so_many_files_and_loses_only_the_oldest(path, files):
+def test_rotation_keeps_max_file_files_and_drops_only_the_oldest(path, files):
     write_log(path, *numbers(200), max_size_bytes=2000, max_files=len(files))
     assert names(path) == files
     retained = read_numbers(path)
@@ -137,7 +137,7 @@ def test_rotating_faster_than_compressing_loses_nothing_and_catches_up(path, mon
     assert read_numbers(path) == list(range(200))
 
 
-def test_a_compressor_that_takes_too_long_is_given_up_at_the_end(path, monkeypatch):
+def test_a_slow_compressor_is_abandoned_on_close(path, monkeypatch):
     def sleepy(_source, _target):
         time.sleep(20)
         os._exit(0)
@@ -148,13 +148,13 @@ def test_a_compressor_that_takes_too_long_is_given_up_at_the_end(path, monkeypat
     assert names(path) == ["x.log", "x.log.1", "x.log.2"]
 
 
-def test_a_half_record_of_a_power_cut_spoils_only_itself(path):
+def test_a_partial_record_from_a_power_cut_corrupts_no_other_record(path):
     path.write_bytes(b'{"log":"one\\n","stream":"std')
     write_log(path, b"two\n")
     assert json.loads(path.read_bytes().splitlines()[1])["log"] == "two\n"
 
 
-def test_a_full_disk_loses_lines_but_leaves_no_half_record(path, monkeypatch):
+def test_a_full_disk_loses_lines_but_leaves_no_partial_record(path, monkeypatch):
     log = LogFile(str(path))
     log.write("stdout", b"one\n")
     write = os.write
@@ -177,5 +177,5 @@ def test_an_existing_log_is_continued(path):
     assert texts(path) == "one\ntwo\n"
 
 
-def test_a_log_that_cannot_be_written_stops_nobody(tmp_path):
+def test_an_unwritable_log_is_not_fatal(tmp_path):
     write_log(tmp_path / "no/such/folder", b"x\n")

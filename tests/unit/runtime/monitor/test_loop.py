@@ -5,7 +5,7 @@ import os
 from sampan.runtime.monitor.loop import READ, Children
 
 
-def test_a_handler_that_fails_ends_nothing_and_rests(loop):
+def test_a_failing_handler_is_suspended_and_the_loop_continues(loop):
     failing, writing = os.pipe()
     fine, writing_too = os.pipe()
     calls = []
@@ -20,7 +20,7 @@ def test_a_handler_that_fails_ends_nothing_and_rests(loop):
         os.close(fd)
 
 
-def test_a_resting_descriptor_comes_back_and_may_be_forgotten_and_changed(loop):
+def test_a_suspended_descriptor_resumes_and_can_be_removed_or_modified(loop):
     read, write = os.pipe()
     calls = []
     loop.watch(read, READ, lambda _: calls.append(os.read(read, 10)))

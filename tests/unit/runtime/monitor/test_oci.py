@@ -3,7 +3,7 @@ from sampan.runtime.monitor.oci import Runtime
 from support.programs import write_script
 
 
-def test_what_a_monitor_starts_has_none_of_its_environment(tmp_path, monkeypatch, loop):
+def test_child_processes_do_not_inherit_the_monitor_environment(tmp_path, monkeypatch, loop):
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     program = write_script(tmp_path / "runtime", "env >&2")
     ended = []

@@ -11,7 +11,7 @@ def events(tmp_path):
     return path
 
 
-def test_a_kill_is_told_once_though_its_group_is_just_going_away(events):
+def test_an_oom_kill_is_reported_once_even_while_its_cgroup_is_being_removed(events):
     told = []
     watch = OomWatch(Loop(), str(events), lambda: told.append(1))
     watch.start()
@@ -25,7 +25,7 @@ def test_a_kill_is_told_once_though_its_group_is_just_going_away(events):
     assert told == [1]
 
 
-def test_kills_are_counted_as_long_as_the_group_is_there(events):
+def test_oom_kills_are_counted_as_long_as_the_cgroup_exists(events):
     watch = OomWatch(Loop(), str(events), lambda: None)
     events.write_text("oom 3\noom_kill 2\noom_group_kill 0\n")
     assert watch.kills == 2
@@ -34,7 +34,7 @@ def test_kills_are_counted_as_long_as_the_group_is_there(events):
 
 
 @pytest.mark.parametrize(("counts", "is_at_limit"), [("oom 1", True), ("oom 0", False)])
-def test_a_kill_for_the_machines_sake_is_not_blamed_on_the_limit(events, counts, is_at_limit):
+def test_a_host_wide_oom_kill_is_not_attributed_to_the_limit(events, counts, is_at_limit):
     watch = OomWatch(Loop(), str(events), lambda: None)
     watch.start()
     events.write_text(f"max 0\n{counts}\noom_kill 1\n")

@@ -34,7 +34,7 @@ def is_idle(loop):
     return loop._poll.poll(0) == []
 
 
-def test_stdout_comes_before_stderr_when_both_are_there(loop, tmp_path):
+def test_stdout_comes_before_stderr_when_both_are_ready(loop, tmp_path):
     log = Log()
     stdio = open_stdio(loop, tmp_path, log)
     _, out, err = stdio.child_fds
@@ -46,7 +46,7 @@ def test_stdout_comes_before_stderr_when_both_are_there(loop, tmp_path):
     assert log.written == [("stdout", b"out\n"), ("stderr", b"err\n")]
 
 
-def test_a_log_that_fails_keeps_nothing_from_clients(loop, tmp_path):
+def test_a_log_failure_does_not_withhold_output_from_clients(loop, tmp_path):
     stdio = open_stdio(loop, tmp_path, Log(OSError("disk")))
     sent = []
 
@@ -102,7 +102,7 @@ def test_a_terminal_that_nobody_has_open_costs_nothing_and_takes_input_later(ter
     os.close(again)
 
 
-def test_a_terminal_ends_with_its_process(terminal, loop):
+def test_a_terminal_closes_when_its_process_exits(terminal, loop):
     stdio, slave, _ = terminal
     os.close(slave)
     loop.step(0.02)
@@ -110,7 +110,7 @@ def test_a_terminal_ends_with_its_process(terminal, loop):
     assert stdio.is_at_eof
 
 
-def test_a_size_out_of_range_is_the_nearest_possible(terminal):
+def test_a_size_out_of_range_is_clamped(terminal):
     stdio, slave, _ = terminal
     stdio.resize(70000, 80)
     assert os.get_terminal_size(slave) == (80, 65535)

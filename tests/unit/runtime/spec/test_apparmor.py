@@ -18,11 +18,11 @@ from support.programs import write_script
         ("unconfined", False, False, ""),
     ],
 )
-def test_the_profile_that_counts(asked, privileged, supported, profile):
+def test_the_effective_profile(asked, privileged, supported, profile):
     assert apparmor.choose_profile(asked, privileged=privileged, supported=supported) == profile
 
 
-def test_a_profile_that_cannot_be_had_is_refused():
+def test_an_unavailable_profile_is_refused():
     with pytest.raises(NoAppArmor, match='not enabled on this host: profile "mine"'):
         apparmor.check_profile("mine", supported=False)
     assert apparmor.check_profile("mine", supported=True) == ()
@@ -31,7 +31,7 @@ def test_a_profile_that_cannot_be_had_is_refused():
     assert len(apparmor.check_profile("docker-default", supported=False)) == 1
 
 
-def test_what_the_kernel_says(tmp_path):
+def test_apparmor_status_is_read_from_the_kernel(tmp_path):
     parameter = tmp_path / "enabled"
     folder = tmp_path / "apparmor"
     profiles = folder / "profiles"
@@ -49,7 +49,7 @@ def test_what_the_kernel_says(tmp_path):
     assert not apparmor.is_loaded("docker", profiles)
 
 
-def test_the_profile_keeps_containers_from_the_kernels_ciphers():
+def test_the_profile_denies_access_to_the_kernel_crypto_api():
     data = resources.files("sampan.runtime").joinpath("data/docker-default.apparmor")
     assert "\n  deny network alg,\n" in data.read_text()
 
@@ -65,7 +65,7 @@ def kernel(tmp_path, monkeypatch):
     return profiles
 
 
-def test_the_usual_profile_is_loaded_when_a_container_needs_it(kernel):
+def test_the_default_profile_is_loaded_when_a_container_needs_it(kernel):
     assert apparmor.prepare_profile(None, privileged=False, supported=True) == "docker-default"
     assert kernel.read_text() == "docker-default (enforce)\n"
     assert apparmor.prepare_profile(None, privileged=False, supported=True) == "docker-default"
@@ -76,12 +76,14 @@ def test_the_usual_profile_is_loaded_when_a_container_needs_it(kernel):
     ("asked", "privileged", "supported"),
     [("mine", False, True), (None, True, True), ("unconfined", False, True), (None, False, False)],
 )
-def test_no_profile_is_loaded_for_others(kernel, asked, privileged, supported):
+def test_no_profile_is_loaded_for_containers_that_do_not_need_the_default(
+    kernel, asked, privileged, supported
+):
     apparmor.prepare_profile(asked, privileged=privileged, supported=supported)
     assert not kernel.exists()
 
 
-def test_where_it_cannot_be_loaded_only_who_asked_for_it_is_told_so(kernel, caplog):
+def test_a_profile_load_failure_is_reported_only_if_the_profile_was_requested(kernel, caplog):
     write_script(kernel.parent / "apparmor_parser", "echo no access >&2; exit 1")
     assert apparmor.prepare_profile(None, privileged=False, supported=True) == ""
     assert "no access" in caplog.text

@@ -50,18 +50,18 @@ WEAK = HostLimits(
         ({"ShmSize": -1}, "SHM size can not be less than 0"),
     ],
 )
-def test_impossible_limits_are_refused_in_dockers_words(asked, text):
+def test_invalid_limits_are_refused_with_docker_messages(asked, text):
     with pytest.raises(InvalidArgument) as failure:
         limits.check_host_settings(HostSettings(**asked), FACTS)
     assert text in failure.value.message
 
 
-def test_possible_limits_pass():
+def test_valid_limits_are_accepted():
     host = HostSettings(Memory=64 << 20, MemorySwap=-1, NanoCpus=2_000_000_000, PidsLimit=-1)
     assert limits.check_host_settings(host, FACTS) == []
 
 
-def test_what_only_windows_limits_is_said():
+def test_windows_only_limits_are_reported():
     told = limits.check_host_settings(HostSettings(CpuPercent=5, CpuCount=1), FACTS)
     assert [text.partition(".")[0] for text in told] == [
         "linux does not support CPU percent",
@@ -93,16 +93,16 @@ def test_swap_is_twice_the_memory_unless_given():
         (HostSettings(Privileged=True), (1 << len(CAPABILITIES)) - 1),
     ],
 )
-def test_capability_sets_are_dockers(host, expected):
+def test_capability_sets_match_docker(host, expected):
     names = limits.choose_capabilities(host, FACTS, load_defaults()["capabilities"])
     assert sum(1 << CAPABILITIES.index(name) for name in names) == expected
 
 
-def test_nobody_gets_a_capability_that_the_daemon_lacks():
+def test_no_container_gets_a_capability_that_the_daemon_does_not_have():
     assert "CAP_SYS_RESOURCE" not in limits.choose_capabilities(HostSettings(Privileged=True), WEAK)
 
 
-def test_rlimits_are_cut_to_what_can_be_given():
+def test_rlimits_are_clamped_to_the_available_maximum():
     asked = [Ulimit(Name="nofile", Soft=500, Hard=5000), Ulimit(Name="core", Soft=-1, Hard=-1)]
     unlimited = 2**64 - 1
     assert limits.build_rlimits(asked, WEAK) == [
@@ -115,7 +115,7 @@ def test_rlimits_are_cut_to_what_can_be_given():
     assert limits.check_host_settings(HostSettings(Ulimits=asked), FACTS) == []
 
 
-def test_oom_score_is_not_lowered_without_the_right():
+def test_oom_score_is_not_lowered_without_the_privilege():
     assert limits.choose_oom_score_adj(HostSettings(OomScoreAdj=-5), WEAK) == 100
     assert limits.choose_oom_score_adj(HostSettings(OomScoreAdj=500), WEAK) == 500
     assert limits.choose_oom_score_adj(HostSettings(OomScoreAdj=-5), FACTS) == -5
@@ -139,7 +139,7 @@ def test_cpu_limits_are_written_in_the_kernels_units_and_range(asked, cpu):
     assert limits.build_resources(HostSettings(**asked), FACTS) == ({"cpu": cpu} if cpu else {})
 
 
-def test_what_the_kernel_lacks_is_left_out_with_a_warning():
+def test_limits_that_the_kernel_does_not_support_are_dropped_with_a_warning():
     host = HostSettings(BlkioWeight=5, CpuRealtimePeriod=1, CpuRealtimeRuntime=1, CpuShares=4)
     facts = HostLimits(
         unsupported=frozenset({"BlkioWeight", "CpuRealtimePeriod", "CpuRealtimeRuntime"})

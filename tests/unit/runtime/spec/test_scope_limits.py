@@ -16,7 +16,7 @@ def busctl(tmp_path, monkeypatch):
     return tmp_path / "busctl"
 
 
-def test_the_unit_of_the_scope_is_told(busctl):
+def test_limits_are_set_on_the_scope_unit(busctl):
     told = busctl.with_name("told")
     write_script(busctl, f'echo "$@" >> {told}')
     update_scope_limits(SCOPE, CHANGE)
@@ -45,7 +45,7 @@ def test_systemd_has_names_and_units_of_its_own():
     assert convert(devices=(DeviceLimit("rbps", 8, 0, 5),)) == {}
 
 
-def test_a_start_tells_all_limits_and_that_there_is_none():
+def test_a_start_sets_all_limits_including_unlimited_ones():
     memory = {"limit": 64 << 20, "swap": 128 << 20}
     assert build_scope_annotations(
         {"memory": memory, "cpu": {"cpus": "0"}, "pids": {"limit": 5}}

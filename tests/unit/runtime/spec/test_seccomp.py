@@ -38,7 +38,7 @@ def test_default_profile_resolves_to_the_known_object(machine, name):
     assert profile["syscalls"] == golden["syscalls"]
 
 
-def test_capabilities_open_system_calls():
+def test_capabilities_allow_additional_system_calls():
     def names(profile):
         return {n for rule in profile["syscalls"] if "args" not in rule for n in rule["names"]}
 
@@ -46,7 +46,7 @@ def test_capabilities_open_system_calls():
     assert "mount" in names(resolved(more=("CAP_SYS_ADMIN",)))
 
 
-def test_a_profile_must_be_one():
+def test_an_invalid_profile_is_refused():
     with pytest.raises(InvalidArgument):
         check_profile("[]")
     with pytest.raises(InvalidArgument):
@@ -68,7 +68,7 @@ def test_a_profile_that_contradicts_itself_is_refused(more, text):
         check_profile(json.dumps({"defaultAction": "SCMP_ACT_ALLOW", **more}))
 
 
-def test_nothing_that_a_profile_says_is_lost():
+def test_all_profile_fields_are_preserved():
     rule = {"names": ["mkdir"], "action": "SCMP_ACT_ERRNO", "errnoRet": 0}
     more = {"defaultErrnoRet": 38, "flags": ["SECCOMP_FILTER_FLAG_LOG"], "listenerPath": "/x"}
     profile = parse_profile(
@@ -100,7 +100,7 @@ def test_annotate_adds_the_program_once_and_only_where_there_is_a_profile(tmp_pa
     assert json.loads(config.read_text()) == {"linux": {}}
 
 
-def test_what_cannot_be_compiled_is_left_to_the_runtime(tmp_path):
+def test_a_profile_that_cannot_be_compiled_is_left_to_the_runtime(tmp_path):
     config = tmp_path / "config.json"
     profile = {"defaultAction": "SCMP_ACT_NOTIFY", "syscalls": []}
     config.write_text(json.dumps({"linux": {"seccomp": profile}}))
@@ -159,7 +159,7 @@ def test_system_calls_newer_than_the_profile_are_not_implemented(
     assert answer(program, architecture, newest) == ERRNO | errno.ENOSYS
 
 
-def test_a_profile_that_allows_what_it_does_not_name_allows_newer_system_calls():
+def test_a_default_allow_profile_allows_newer_system_calls():
     rule = {"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}
     profile = {"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}
     program = compile_filter({**profile, "architectures": ["SCMP_ARCH_X86_64"]})

@@ -17,13 +17,13 @@ from sampan.runtime.spec.security_options import InvalidSecurityOption, find_val
         ("systempaths:unconfined", 2),
     ],
 )
-def test_what_would_have_no_effect_is_refused_in_dockers_words(option, number):
+def test_options_without_effect_are_refused_with_docker_messages(option, number):
     with pytest.raises(InvalidSecurityOption) as failure:
         security_options.check_options(["label=disable", option])
     assert failure.value.message == f'invalid --security-opt {number}: "{option}"'
 
 
-def test_dockers_forms_pass():
+def test_docker_syntax_is_accepted():
     security_options.check_options(None)
     security_options.check_options(
         [
@@ -34,7 +34,7 @@ def test_dockers_forms_pass():
     )
 
 
-def test_the_last_one_counts():
+def test_the_last_option_wins():
     options = ["seccomp=a=b", "seccomp:c", "no-new-privileges", "writable-cgroups=0"]
     assert find_value(options, "seccomp") == "c"
     assert find_value(options[:1], "seccomp") == "a=b"
@@ -44,5 +44,5 @@ def test_the_last_one_counts():
     assert is_enabled([], "writable-cgroups", default=True)
 
 
-def test_what_is_stored_is_read_whatever_it_says():
+def test_stored_options_are_read_without_validation():
     assert not is_enabled(["no-new-privileges=potato", "nonsense"], "no-new-privileges")

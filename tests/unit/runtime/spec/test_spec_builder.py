@@ -38,7 +38,7 @@ def test_the_plain_container_has_dockers_defaults():
     assert destinations(oci_spec)[0] == "/proc"
 
 
-def test_a_mount_replaces_the_default_at_its_place():
+def test_a_mount_replaces_the_default_at_its_destination():
     mount = SpecMount("bind", "/x", "/dev/shm", ("rbind",))
     oci_spec = spec(mounts=(mount,))
     assert destinations(oci_spec).count("/dev/shm") == 1
@@ -53,11 +53,11 @@ def test_a_mount_of_dev_drops_the_defaults_below():
 @pytest.mark.parametrize(
     ("path", "expected"), [("", "shm"), ("/shared", "/shared"), ("none", None)]
 )
-def test_shared_memory_is_own_shared_or_missing(path, expected):
+def test_shared_memory_is_private_shared_or_absent(path, expected):
     assert mount_at("/dev/shm", spec(shm_path=path)).get("source") == expected
 
 
-def test_shm_size_is_the_mounts():
+def test_shm_size_sets_the_mount_size():
     assert "size=8388608" in mount_at("/dev/shm", spec(HostSettings(ShmSize=8 << 20)))["options"]
 
 
@@ -96,18 +96,18 @@ def test_host_network_keeps_the_hosts_settings():
     assert "sysctl" not in spec(namespaces=SpecNamespaces(network="host"))["linux"]
 
 
-def test_devices_limits_that_the_kernel_lacks_are_left_out():
+def test_device_limits_that_the_kernel_does_not_support_are_dropped():
     block_io = {"weightDevice": [{"weight": 5}], "throttleReadBpsDevice": [{"rate": 9}]}
     facts = HostLimits(unsupported=frozenset({"BlkioWeightDevice"}))
     limits = spec(block_io=block_io, facts=facts)["linux"]["resources"]["blockIO"]
     assert limits == {"throttleReadBpsDevice": [{"rate": 9}]}
 
 
-def test_the_hosts_message_queues_need_no_mount_of_the_hosts():
+def test_host_ipc_message_queues_need_no_host_mount():
     assert mount_at("/dev/mqueue", spec(namespaces=SpecNamespaces(ipc="host")))["type"] == "mqueue"
 
 
-def test_init_goes_in_front_of_the_command_where_it_is_the_first_process():
+def test_init_is_prepended_to_the_command_if_it_would_be_pid_1():
     oci_spec = spec(init_path="/usr/bin/tini-static")
     assert oci_spec["process"]["args"] == ["/sbin/docker-init", "--", "true"]
     assert oci_spec["mounts"][-1]["source"] == "/usr/bin/tini-static"
@@ -141,7 +141,7 @@ def test_no_new_privileges_is_a_security_option(option, expected):
     assert oci_spec["process"]["noNewPrivileges"] is expected
 
 
-def test_open_files_are_limited_though_nobody_asked():
+def test_open_files_are_limited_by_default():
     files = {"type": "RLIMIT_NOFILE", "soft": 1024, "hard": 524288}
     assert spec()["process"]["rlimits"] == [files]
     nproc = Ulimit(Name="nproc", Soft=3, Hard=4)
@@ -150,7 +150,7 @@ def test_open_files_are_limited_though_nobody_asked():
     assert low == [{**files, "hard": 4096}]
 
 
-def test_own_ulimits_win_over_the_daemons():
+def test_container_ulimits_override_daemon_defaults():
     daemons = (Ulimit(Name="nofile", Soft=8, Hard=9), Ulimit(Name="nproc", Soft=3, Hard=4))
     own = HostSettings(Ulimits=[Ulimit(Name="nofile", Soft=1, Hard=2)])
     oci_spec = spec(own, default_ulimits=daemons)
@@ -160,7 +160,7 @@ def test_own_ulimits_win_over_the_daemons():
     ]
 
 
-def test_shared_mounts_open_the_roots_propagation():
+def test_shared_mounts_set_the_rootfs_propagation():
     shared = SpecMount("bind", "/a", "/a", ("rbind", "rshared"))
     assert spec(mounts=(shared,))["linux"]["rootfsPropagation"] == "shared"
     assert "rootfsPropagation" not in spec()["linux"]
@@ -187,7 +187,7 @@ def test_a_user_namespace_comes_with_its_users_and_groups():
     assert "/dev/mqueue" not in destinations(oci_spec)  # the host's can't be mounted there
 
 
-def test_a_container_in_a_scope_is_in_the_scope_itself_and_leaves_no_failed_one():
+def test_a_container_runs_directly_in_its_scope_and_leaves_no_failed_unit():
     wish = HostSettings(Annotations={"run.oci.systemd.subgroup": "x", "a": "b"})
     oci_spec = spec(wish, cgroup_path="/web.slice/web-1.slice/docker-1f.scope")
     assert oci_spec["linux"]["cgroupsPath"] == "web-1.slice:docker:1f"

@@ -13,7 +13,7 @@ ALWAYS_GONE_ON_V2 = {
 }
 
 
-def test_what_can_be_set_stays_without_a_word():
+def test_supported_limits_are_kept_without_a_warning():
     host = HostSettings(Memory=1, BlkioWeight=5)
     assert discard_unsupported(host, {"CpuShares"}) == (host, [])
 
@@ -27,14 +27,14 @@ def test_what_can_be_set_stays_without_a_word():
         ({"PidsLimit": 3, "CpuShares": 2}, {"CpuShares": 2}, ["Your kernel does not support PIDs"]),
     ],
 )
-def test_the_rest_goes_with_one_warning_each(wanted, left, beginnings):
+def test_unsupported_limits_are_dropped_with_one_warning_each(wanted, left, beginnings):
     unsupported = {"Memory", "MemorySwap", "CpuPeriod", "CpuQuota", "PidsLimit"}
     remaining, warnings = discard_unsupported(Resources(**wanted), unsupported)
     assert remaining == Resources(**left)
     assert all(text.startswith(start) for text, start in zip(warnings, beginnings, strict=True))
 
 
-def test_version_one_tells_by_its_files(tmp_path):
+def test_cgroup_v1_support_is_detected_from_its_files(tmp_path):
     for name in ("memory/memory.limit_in_bytes", "cpu/cpu.shares", "pids/tasks"):
         (tmp_path / name).parent.mkdir()
         (tmp_path / name).touch()
@@ -52,7 +52,7 @@ def test_version_one_tells_by_its_files(tmp_path):
         ("[none]", False, {"BlkioWeightDevice", "BlkioWeight"}),
     ],
 )
-def test_version_two_tells_by_its_controllers(tmp_path, scheduler, cost_model, gone):
+def test_cgroup_v2_support_is_detected_from_its_controllers(tmp_path, scheduler, cost_model, gone):
     root = tmp_path / "cgroup"
     queue = tmp_path / "block/sda/queue"
     root.mkdir()

@@ -81,7 +81,7 @@ def test_images_without_files_have_only_numbers(tmp_path):
         resolve_user(tmp_path, "web")
 
 
-def test_a_link_cannot_lead_out_of_the_image(tmp_path):
+def test_a_symlink_cannot_escape_the_image(tmp_path):
     (tmp_path / "root/etc").mkdir(parents=True)
     (tmp_path / "passwd").write_text("evil:x:7:7::/:/bin/sh\n")
     (tmp_path / "root/etc/passwd").symlink_to("../../passwd")
@@ -90,18 +90,18 @@ def test_a_link_cannot_lead_out_of_the_image(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["9" * 5000, "0:" + "9" * 5000, "4294967295", "99999999999", "-1"])
-def test_huge_and_endless_numbers_are_out_of_range(rootfs, text):
+def test_huge_and_overlong_numbers_are_out_of_range(rootfs, text):
     with pytest.raises(InvalidArgument, match="uids and gids must be in range"):
         resolve_user(rootfs, text)
 
 
-def test_rows_with_endless_numbers_do_not_count(rootfs):
+def test_rows_with_overlong_numbers_are_ignored(rootfs):
     (rootfs / "etc/passwd").write_text(f"evil:x:{'9' * 5000}:0::/:/bin/sh\n")
     with pytest.raises(InvalidArgument, match="unable to find user evil"):
         resolve_user(rootfs, "evil")
 
 
-def test_a_device_in_the_place_of_passwd_is_not_opened(rootfs):
+def test_a_device_node_at_etc_passwd_is_not_opened(rootfs):
     (rootfs / "etc/passwd").unlink()
     os.mkfifo(rootfs / "etc/passwd")
     writer = os.open(rootfs / "etc/passwd", os.O_RDWR | os.O_NONBLOCK)  # a read would wait

@@ -39,7 +39,7 @@ def ask(method, message=b"", gateways=("172.17.0.1", "fd00::1")):
     return stream.sent
 
 
-def test_the_worker_says_what_clients_look_for():
+def test_the_worker_info_has_the_fields_that_clients_expect():
     worker = decode(ListWorkersResponse, ask("/moby.buildkit.v1.Control/ListWorkers")).record[0]
     assert worker.Labels["org.mobyproject.buildkit.worker.moby.host-gateway-ip"] == "172.17.0.1"
     assert worker.Labels["org.mobyproject.buildkit.worker.snapshotter"]

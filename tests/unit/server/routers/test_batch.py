@@ -29,7 +29,7 @@ async def ask(serve, *news):
     return engine, await client.ask("POST /sampan/containers", json.dumps(BODY).encode())
 
 
-async def test_news_come_as_json_objects(serve):
+async def test_progress_is_streamed_as_json_objects(serve):
     engine, answer = await ask(
         serve,
         BatchEvent("web", CreatedContainer("c1", [])),
@@ -45,5 +45,5 @@ async def test_news_come_as_json_objects(serve):
     ]
 
 
-async def test_a_refusal_of_the_whole_is_a_status(serve):
+async def test_a_refused_batch_returns_an_http_error_status(serve):
     assert (await ask(serve, NotFound("No such image: x")))[1].status == 404

@@ -70,7 +70,7 @@ async def test_output_is_never_framed(attached):
     assert await socket.receive_bytes() == b"outerr"
 
 
-async def test_before_1_28_messages_are_text_and_characters_stay_whole(attached):
+async def test_before_1_28_messages_are_text_and_characters_are_not_split(attached):
     socket = await attached(cat := Cat(), version="/v1.27")
     euro = "€".encode()
     await cat.output.put(b"a" + euro[:1])
@@ -111,7 +111,7 @@ async def test_an_unknown_container_is_404_and_a_plain_request_400(serve):
     assert b"not websocket protocol" in answer.body
 
 
-async def test_a_refused_attach_is_plain_text_as_dockerds(serve):
+async def test_a_refused_attach_is_plain_text_as_in_dockerd(serve):
     client = await serve(ContainerIoRouter(attacher=Cat(), logs=None).routes())
     answer = await client.ask("POST /containers/x/attach")
     assert (answer.status, answer.body) == (404, b"No such container: x\r\n")

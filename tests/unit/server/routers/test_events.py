@@ -66,7 +66,7 @@ def routes(log):
     return EventsRouter(events=log).routes()
 
 
-async def test_history_up_to_now_ends_the_answer(client, log):
+async def test_history_up_to_now_completes_the_response(client, log):
     log.publish("volume", "create", "v", {"driver": "local"})
     answer = await client.ask("GET /events?since=0&until=1s")
     assert answer.status == 200
@@ -96,6 +96,6 @@ async def test_nothing_is_written_for_a_client_until_it_reads_again(client, log)
     assert body.count(b"\n\r\n") < 30  # chunks
 
 
-async def test_bad_moments_are_refused(client):
+async def test_invalid_timestamps_are_refused(client):
     assert (await client.ask("GET /events?since=abc")).status == 400
     assert (await client.ask("GET /events?since=10&until=5")).status == 400

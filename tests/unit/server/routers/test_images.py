@@ -26,7 +26,7 @@ class Usage:
         return DiskUsage(Images=[image] if "image" in kinds else None)
 
 
-async def test_clients_before_docker_25_get_the_size_that_they_reckon_with(serve):
+async def test_clients_before_docker_25_get_the_size_that_they_expect(serve):
     router = DiskUsageRouter(usage=Usage())
     client = await serve(router.routes())
 

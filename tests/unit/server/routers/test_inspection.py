@@ -18,7 +18,7 @@ def shown(kept, *rows):
     return json.loads(codec.encode_plain(kept.encode(rows)))
 
 
-def test_a_row_is_made_once_for_as_long_as_nothing_of_it_changes():
+def test_a_row_is_cached_until_it_changes():
     made = []
 
     def shape(summary):

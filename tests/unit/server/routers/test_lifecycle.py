@@ -101,7 +101,7 @@ async def test_old_clients_create_with_one_network(client, engine):
         assert answer.status == status
 
 
-async def test_older_updates_say_nothing_by_an_empty_list(client, engine):
+async def test_an_empty_list_in_an_update_is_ignored_for_older_api_versions(client, engine):
     for version, limits in (("1.54", None), ("1.55", [])):
         path = f"POST /v{version}/containers/web/update"
         body = b'{"BlkioDeviceReadBps":[]}'
@@ -124,7 +124,7 @@ async def test_a_start_with_settings_is_refused_since_they_would_be_lost(client,
     assert engine.asked == [("start", "web")]
 
 
-async def test_verbs_pass_their_parameters(client, engine):
+async def test_lifecycle_endpoints_pass_their_parameters(client, engine):
     assert (await client.ask("POST /containers/x/start")).status == 204
     assert (await client.ask("POST /containers/x/stop?t=3&signal=INT")).status == 204
     await client.ask("POST /v1.41/containers/x/stop?signal=INT")
@@ -179,7 +179,7 @@ async def test_wait_for_an_unknown_container_is_a_404(client):
     assert (await client.ask("POST /containers/nosuch/wait")).status == 404
 
 
-async def test_waiter_is_given_up_when_its_client_leaves(client, engine):
+async def test_a_wait_is_cancelled_when_its_client_disconnects(client, engine):
     _, writer = await client.begin("POST /containers/x/wait")
     writer.transport.abort()
     await engine.ticket.given_up.wait()

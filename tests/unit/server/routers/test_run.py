@@ -68,7 +68,7 @@ async def ask(serve, run, head=HEAD):
 @pytest.mark.parametrize(
     ("tty", "output"), [(False, struct.pack(">BxxxL", 2, 2) + b"hi"), (True, b"hi")]
 )
-async def test_news_and_output_come_in_frames(serve, tty, output):
+async def test_status_messages_and_output_come_in_frames(serve, tty, output):
     run = Run(session=Session(output, tty=tty))
     answer = await ask(serve, run)
     assert answer.status == 101
@@ -81,19 +81,19 @@ async def test_news_and_output_come_in_frames(serve, tty, output):
     assert run.steps == ["make web of busybox", "start", "close"]
 
 
-async def test_a_client_that_detaches_hears_nothing_after_the_start(serve):
+async def test_a_detached_client_receives_nothing_after_the_start(serve):
     answer = await ask(serve, Run(), f"{HEAD}&detach=1")
     assert list(frames(answer.body))[1:] == [{"Started": True}]
 
 
-async def test_a_failed_start_is_the_last_news(serve):
+async def test_a_failed_start_is_the_last_status_message(serve):
     run = Run(start_error=Conflict("port is taken"))
     told = list(frames((await ask(serve, run)).body))
     assert told[1:] == [{"Error": {"Status": 409, "Message": "port is taken"}}]
     assert run.steps[-1] == "close"
 
 
-async def test_a_removal_that_fails_is_told_with_the_status(serve):
+async def test_a_failed_removal_is_reported_with_the_exit_status(serve):
     run = Run(outcome=WaitOutcome(0, "disk full"))
     assert list(frames((await ask(serve, run)).body))[-1] == {
         "StatusCode": 0,
@@ -101,7 +101,7 @@ async def test_a_removal_that_fails_is_told_with_the_status(serve):
     }
 
 
-async def test_what_can_not_be_made_is_a_status(serve):
+async def test_a_failed_create_returns_an_http_error_status(serve):
     class Refusing:
         async def create(self, *_, **__):
             raise NotFound("No such image: x")

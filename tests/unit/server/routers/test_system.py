@@ -10,7 +10,7 @@ class Engine:
         return Info(**dict.fromkeys(required, ""))
 
 
-async def test_info_has_the_members_of_older_versions_and_makes_no_client_warn(serve):
+async def test_info_has_the_fields_of_older_versions_and_causes_no_client_warning(serve):
     client = await serve(SystemRouter(system=Engine()).routes())
     for minor, filters in ((41, True), (48, False), (49, False), (50, None)):
         info = (await client.ask(f"GET /v1.{minor}/info")).json

@@ -78,7 +78,7 @@ def names_of(loaded):
     return [name.familiar for name in loaded.references]
 
 
-def test_archives_of_old_engines_are_taken_in(store, load):
+def test_archives_of_old_engines_are_loaded(store, load):
     (loaded,) = load(legacy())
     image = loaded.image
     assert (image.id, image.size_bytes, names_of(loaded)) == (sha256_of(CONFIG), 3001, ["app:1"])
@@ -93,7 +93,7 @@ def test_compressed_layers_and_compressed_archives(load):
     assert loaded.image.layers[0].mediaType == mediatypes.DOCKER_LAYER_GZIP
 
 
-def test_layers_that_are_links_to_others(store, load):
+def test_layers_that_link_to_other_layers(store, load):
     files = legacy([ONE], config_of(ONE, ONE), Layers=["0/layer.tar", "1/layer.tar"])
     (loaded,) = load(files, link("1/layer.tar", "../0/layer.tar"))
     assert len(loaded.image.layers) == 2
@@ -101,7 +101,7 @@ def test_layers_that_are_links_to_others(store, load):
 
 
 @pytest.mark.parametrize("prefix", ["../", "./", "/", "z/../", "../../"])
-def test_names_are_those_of_a_root_of_its_own(load, prefix):
+def test_member_paths_are_resolved_inside_the_archive_root(load, prefix):
     (loaded,) = load({prefix + name: data for name, data in legacy().items()} | {"../evil": b"x"})
     assert names_of(loaded) == ["app:1"]
 
@@ -125,7 +125,7 @@ def test_oci_layouts_without_dockers_manifest(load):
     assert names_of(loaded) == ["app:1", "reg.example/app:2"]
 
 
-def test_names_that_move_are_told(store, load):
+def test_moved_tags_are_reported(store, load):
     (loaded,) = load(legacy())
     (two,) = load(legacy([ONE], config_of(ONE)))
     assert two.replaced == ((parse_reference("app:1"), loaded.image.id),)
@@ -133,7 +133,7 @@ def test_names_that_move_are_told(store, load):
 
 
 @pytest.mark.parametrize("layers", [LAYERS, PACKED], ids=["plain", "compressed"])
-def test_layers_that_are_here_are_not_stored_again(store, load, layers):
+def test_existing_layers_are_not_stored_again(store, load, layers):
     (loaded,) = load(legacy(layers))
     seen = []
     saved = save(store, (loaded.image, loaded.references))
@@ -142,7 +142,7 @@ def test_layers_that_are_here_are_not_stored_again(store, load, layers):
     assert not seen if layers is LAYERS else not store.content.has(sha256_of(ONE))
 
 
-def test_one_layer_in_two_images_at_different_places(store, load):
+def test_one_layer_in_two_images_at_different_positions(store, load):
     files = {"1": ONE, "2": TWO, "one": config_of(ONE), "two": config_of(TWO, ONE)}
     manifest = [{"Config": "one", "Layers": ["1"]}, {"Config": "two", "Layers": ["2", "1"]}]
     loaded = load(files | {"manifest.json": as_json(manifest)})
@@ -164,7 +164,7 @@ def test_truncated_archives_are_refused(refuse, part):
 
 
 @pytest.mark.parametrize("count", [1, 1000])
-def test_what_is_no_archive_is_refused(refuse, count):
+def test_input_that_is_not_an_archive_is_refused(refuse, count):
     assert refuse(b"garbage\n" * count)
 
 
@@ -182,7 +182,7 @@ def test_what_is_no_archive_is_refused(refuse, count):
         legacy([bytes(1024), TWO]),
     ],
 )
-def test_archives_that_lie_are_refused(refuse, files):
+def test_inconsistent_archives_are_refused(refuse, files):
     assert refuse(files, kind=(InvalidArgument, DataLoss))
 
 
@@ -194,11 +194,11 @@ def test_archives_that_lie_are_refused(refuse, files):
         ({"some": b"file"}, "manifest.json"),
     ],
 )
-def test_refusals_say_why(refuse, files, said):
+def test_errors_include_the_reason(refuse, files, said):
     assert said in refuse(files)
 
 
-def test_lies_about_layers_are_told_in_dockers_words(refuse):
+def test_layer_mismatches_are_reported_with_docker_messages(refuse):
     said = refuse(legacy(config=config_of(ONE)))
     assert said == "invalid manifest, layers length mismatch: expected 2, got 1"
     said = refuse(legacy([TWO], config_of(ONE)))
@@ -212,11 +212,11 @@ def test_blobs_under_a_wrong_name_are_refused(refuse, body):
     assert "digest" in refuse({WRONG_NAME: body, "manifest.json": b"[]"}, kind=DataLoss)
 
 
-def test_link_loops_end(refuse):
+def test_symlink_loops_terminate(refuse):
     assert "links" in refuse(legacy(Layers=["a", "b"]), link("a", "b"), link("b", "a"))
 
 
-def test_what_is_saved_is_what_is_loaded(store, load, tmp_path):
+def test_save_and_load_round_trip(store, load, tmp_path):
     (loaded,) = load(legacy(PACKED, RepoTags=["app:1", "x/y:2"]))
     data = save(store, (loaded.image, loaded.references))
     assert data == save(store, (loaded.image, loaded.references))
@@ -247,7 +247,7 @@ def test_members_may_have_any_names(load):
 
 
 @pytest.mark.parametrize("blank", [{"blank_0": b""}, {}])
-def test_layers_that_are_here_may_be_empty_or_absent(store, load, blank):
+def test_locally_stored_layers_may_be_empty_or_absent_in_the_archive(store, load, blank):
     """As Spring Boot and buildpacks write them; here the layer is a compressed one."""
     (base,) = load(legacy(PACKED[:1], config_of(ONE)))
     (loaded,) = load(blank | legacy([TWO], Layers=["blank_0", "0/layer.tar"]))
@@ -292,12 +292,12 @@ def test_archives_from_before_docker_1_10(store, load):
         {"a/layer.tar": b"no layer"},
     ],
 )
-def test_old_archives_that_lie_are_refused(refuse, change):
+def test_inconsistent_legacy_archives_are_refused(refuse, change):
     files = {"a/json": v1("a"), "a/layer.tar": ONE, "repositories": b'{"app": {"1": "a"}}'}
     assert refuse(files | change)
 
 
-def test_parents_come_back_with_their_children(store, load):
+def test_parents_are_loaded_with_their_children(store, load):
     files = {"1": ONE, "2": TWO}
     manifest = []
     for steps in ("ab", "a", "xb"):  # a child, its base, a stranger
@@ -315,7 +315,7 @@ def test_parents_come_back_with_their_children(store, load):
     assert [entry.get("Parent") for entry in saved] == [images[1].id, None, None]
 
 
-def test_loading_leaves_the_time_of_the_last_tag(store, load):
+def test_loading_does_not_change_the_last_tag_time(store, load):
     (loaded,) = load(legacy())
     assert loaded.image.tagged_ns == 0
     store.images.tag(parse_reference("mine:1"), loaded.image.id)

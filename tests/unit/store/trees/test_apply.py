@@ -38,12 +38,12 @@ def test_garbage_is_refused(tmp_path):
         extract(io.BytesIO(b"garbage" * 100), tmp_path)
 
 
-def test_an_empty_layer_is_a_layer(tmp_path):
+def test_an_empty_layer_is_valid(tmp_path):
     extracted = extract(io.BytesIO(bytes(1024)), tmp_path)
     assert extracted.inodes == 0
 
 
-def test_large_files_are_replaced_and_let_go_before_the_end(tmp_path):
+def test_large_files_are_replaced_and_released_before_the_end(tmp_path):
     for name in "ab":
         (tmp_path / name).touch()
         os.truncate(tmp_path / name, 9 << 20)

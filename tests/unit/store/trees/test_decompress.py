@@ -41,7 +41,7 @@ def test_each_kind_is_detected_and_unpacked(kind, source):
 
 
 @pytest.mark.parametrize("kind", COMPRESSED)
-def test_members_in_a_row_are_one_stream_and_padding_is_ignored(kind):
+def test_concatenated_members_are_one_stream_and_padding_is_ignored(kind):
     packed = PACK[kind](b"one ") + PACK[kind](b"two") + bytes(1000)
     assert read_all(io.BytesIO(packed)) == (kind, b"one two")
 
@@ -69,7 +69,7 @@ def test_a_wrong_gzip_checksum_and_garbage_behind_the_end_are_data_loss():
             read_all(io.BytesIO(wrong))
 
 
-def test_bombs_come_out_in_bounded_pieces():
+def test_bombs_are_decompressed_in_bounded_chunks():
     packed = gzip.compress(bytes(8 << 20))
     _, plain = open_decompressed(io.BytesIO(packed))
     assert len(plain.read(1 << 16)) <= 1 << 16
@@ -80,7 +80,7 @@ def test_short_and_empty_streams_are_plain():
     assert read_all(io.BytesIO(b"\x1f")) == (Compression.PLAIN, b"\x1f")
 
 
-def test_a_zstd_bomb_comes_in_bearable_pieces():
+def test_a_zstd_bomb_is_decompressed_in_bounded_chunks():
     packer = zstandard.ZstdCompressor(level=1).compressobj()
     zeros = bytes(1 << 20)
     bomb = b"".join(packer.compress(zeros) for _ in range(1024)) + packer.flush()

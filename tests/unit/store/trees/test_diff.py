@@ -61,11 +61,11 @@ def test_what_an_opaque_directory_hides_is_deleted(tree):
     assert listed(up, low) == ["C /d", "C /d/x", "D /d/y"]
 
 
-def test_whiteouts_of_what_was_never_there_are_no_change(tree):
+def test_whiteouts_of_nonexistent_paths_are_not_changes(tree):
     assert listed(tree("up", {".wh.a": b""}), tree("low")) == []
 
 
-def test_a_layer_comes_back_as_it_went_in(tree):
+def test_a_layer_round_trips_unchanged(tree):
     up = tree(
         "up",
         {"d/": None, "d/.wh.gone": b"", "o/.wh..wh..opq": b"", "o/f": b"data"},
@@ -98,7 +98,7 @@ def test_archives_do_not_depend_on_access_times_or_order_of_creation(tmp_path):
     assert archive_of(tmp_path / "one") == archive_of(tmp_path / "two")
 
 
-def test_sockets_and_overlays_marks_are_left_out_and_links_are_never_followed(tree):
+def test_sockets_and_overlayfs_xattrs_are_omitted_and_symlinks_are_never_followed(tree):
     root = tree("root", {"d/.wh..wh..opq": b""})
     outside = tree("outside", {"secret": b"secret"})
     (root / "way").symlink_to(outside)
@@ -115,7 +115,7 @@ def test_deep_trees_are_written_and_read(tree):
     assert (again / ("d/" * 400)).is_dir()
 
 
-def test_a_tree_goes_out_with_prefix_and_without_what_is_not_kept(tree):
+def test_a_tree_is_archived_with_a_prefix_and_without_excluded_paths(tree):
     root = tree("root", {"a/": None, "a/x": b"1", "b/y": b"2"})
     out = io.BytesIO()
     write_tree(root, out, prefix="p/", include=lambda path: path != "b")
@@ -131,7 +131,7 @@ def folder(tree):
     os.close(descriptor)
 
 
-def test_one_path_goes_out_under_another_name(folder):
+def test_one_path_is_archived_under_another_name(folder):
     for name, expected in (("a", ["new", "new/x"]), ("f", ["new"])):
         out = io.BytesIO()
         write_path(folder, name, out, as_name="new")
@@ -140,7 +140,7 @@ def test_one_path_goes_out_under_another_name(folder):
         write_path(folder, "missing", io.BytesIO(), as_name="new")
 
 
-def test_what_became_a_device_meanwhile_is_not_opened(folder):
+def test_a_file_replaced_by_a_device_meanwhile_is_not_opened(folder):
     """A container may swap a file between the look at it and its reading."""
     out = io.BytesIO()
     TreeWriter(out, layer=False)._add_file(folder, "pipe", "pipe")  # would wait for a writer

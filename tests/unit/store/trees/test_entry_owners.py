@@ -13,7 +13,7 @@ PLAIN = bytes.fromhex("0100000200200000000000000000000000000000")
 OWNED = bytes.fromhex("0100000300200000000000000000000000000000a0860100")
 
 
-def test_owners_and_capabilities_are_the_containers_in_an_archive():
+def test_an_archive_has_owners_and_capabilities_as_seen_by_the_container():
     here = TarEntry(
         name="ping", uid=100033, gid=100000, xattrs={CAPABILITY_XATTR: OWNED, "user.a": b"1"}
     )
@@ -22,5 +22,5 @@ def test_owners_and_capabilities_are_the_containers_in_an_archive():
     assert make_extract_transform(IDS)(there) == here
 
 
-def test_what_the_container_cannot_own_is_nobodys():
+def test_unmapped_owners_become_nobody():
     assert make_archive_transform(IDS)(TarEntry(name="x", uid=0, gid=0)).uid == 65534

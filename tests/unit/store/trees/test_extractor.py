@@ -65,7 +65,7 @@ def plain(root, *members, files=None, **options):
         ("./../x", "x"),
     ],
 )
-def test_names_that_climb_stop_at_the_root(world, name, place):
+def test_path_traversal_stops_at_the_root(world, name, place):
     """As in dockerd, which works in a chroot."""
     for member in (bare(name), soft(name, "x")):
         layer(world, member)
@@ -80,13 +80,13 @@ def test_names_that_climb_stop_at_the_root(world, name, place):
 
 
 @pytest.mark.parametrize("name", ["..", "a/../..", "/.."])
-def test_the_root_above_the_root_is_the_root(world, name):
+def test_the_parent_of_the_root_is_the_root(world, name):
     layer(world, bare(name, DIR))
     with pytest.raises(InvalidArgument, match="is a directory"):
         layer(world, bare(name))
 
 
-def test_a_hard_link_that_climbs_finds_what_is_in_the_root(world):
+def test_a_hard_link_with_path_traversal_resolves_inside_the_root(world):
     layer(world, file("f", b"x"), hard("d/h", "../../f"))
     assert (world / "d/h").stat().st_ino == (world / "f").stat().st_ino
 
@@ -98,7 +98,7 @@ def test_absolute_names_are_relative_to_the_tree(world):
 
 @pytest.mark.parametrize("target", ["../outside", "/../../outside", "{tmp}/outside"])
 @pytest.mark.parametrize("extractor", [layer, plain])
-def test_links_never_lead_out(world, target, extractor):
+def test_symlinks_never_escape_the_root(world, target, extractor):
     target = target.format(tmp=world.parent)
     members = [soft("way", target), file("way/secret", b"evil"), file("way/new/deep", b"evil")]
     with pytest.raises(InvalidArgument, match="open /way/secret: no such file or directory"):
@@ -112,27 +112,27 @@ def test_links_never_lead_out(world, target, extractor):
     assert [path.read_text() for path in secrets] == ["evil"]
 
 
-def test_a_link_is_replaced_and_not_written_through(world):
+def test_a_symlink_is_replaced_and_not_written_through(world):
     outside = world.parent / "outside" / "secret"
     layer(world, soft("file", str(outside)), file("file", b"evil"))
     assert (world / "file").read_text() == "evil"
     assert not (world / "file").is_symlink()
 
 
-def test_a_link_planted_before_a_directory_is_replaced(world):
+def test_a_symlink_planted_before_a_directory_is_replaced(world):
     planted = bare("outside", DIR), soft("dir", "../outside"), file("dir/one", b"1")
     layer(world, *planted, bare("dir", DIR, mode=0o777), file("dir/two", b"2"))
     assert not (world / "dir").is_symlink()
     assert os.listdir(world / "dir") == ["two"]
 
 
-def test_a_hard_link_to_a_link_links_the_link(world):
+def test_a_hard_link_to_a_symlink_links_the_symlink_itself(world):
     secret = world.parent / "outside/secret"
     layer(world, soft("soft", secret), hard("hard", "soft"), file("hard", b"evil"))
     assert (world / "hard").read_text() == "evil"
 
 
-def test_whiteouts_behind_a_link_stay_inside(world):
+def test_whiteouts_behind_a_symlink_cannot_escape(world):
     whiteouts = bare("way/.wh.secret"), bare("way/.wh..wh..opq")
     layer(world, bare("outside", DIR), soft("way", "../outside"), *whiteouts)
     assert (world / "outside/secret").is_char_device()
@@ -176,18 +176,18 @@ def test_bad_members_are_refused(world, members, said):
         [bare("a", pax_headers={"SCHILY.xattr.user." + "k" * 300: "nonsense"})],
     ],
 )
-def test_what_the_kernel_refuses_is_told_in_our_words(world, members):
+def test_kernel_errors_are_raised_as_sampan_errors(world, members):
     with pytest.raises(SampanError):
         layer(world, *members)
 
 
 @pytest.mark.parametrize("target", ["..", "/", "../.."])
-def test_a_link_to_the_tree_itself_is_followed_and_ends(world, target):
+def test_a_symlink_to_the_root_is_followed_and_terminates(world, target):
     layer(world, bare("d", DIR), soft("d/up", target), file("d/up/file", b"text"))
     assert (world / "file").read_text() == "text"
 
 
-def test_the_marks_of_overlay_itself_are_dropped(world):
+def test_overlayfs_xattrs_are_dropped(world):
     keys = ["trusted.overlay.redirect", "trusted.overlay.opaque", "user.overlay.metacopy"]
     headers = {f"SCHILY.xattr.{key}": "y" for key in keys} | {"SCHILY.xattr.user.note": "n"}
     layer(world, bare("dir", DIR, pax_headers=headers))
@@ -200,7 +200,7 @@ def test_very_deep_paths_are_refused_or_made_but_never_overflow(world):
     assert (world / "d").read_text() == "x"
 
 
-def test_attributes_come_out_as_they_went_in(world):
+def test_attributes_are_preserved(world):
     done = layer(
         world,
         bare("dir", DIR, mode=0o1777, uid=5, gid=6, mtime=1000),
@@ -239,7 +239,7 @@ def test_a_directory_over_a_directory_merges_and_takes_the_new_mode(world):
     assert stat.S_IMODE((world / "a").stat().st_mode) == 0o755
 
 
-def test_whiteouts_become_overlays_devices_and_marks(world):
+def test_whiteouts_become_overlayfs_devices_and_xattrs(world):
     layer(world, files={"dir/": None, "dir/.wh.gone": b"", "opq/.wh..wh..opq": b""})
     file_stat = (world / "dir/gone").stat()
     assert (stat.S_ISCHR(file_stat.st_mode), file_stat.st_rdev) == (True, 0)
@@ -261,7 +261,7 @@ def test_plain_archives_take_whiteout_names_literally(world):
     assert (world / ".wh.x").read_text() == "1"
 
 
-def test_plain_extraction_follows_links_of_the_tree_inside_it(world):
+def test_plain_extraction_resolves_symlinks_inside_the_tree(world):
     (world / "run").mkdir()
     (world / "var").mkdir()
     (world / "var/run").symlink_to("/run")
@@ -294,7 +294,7 @@ def test_many_directories_do_not_exhaust_descriptors(world):
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-def test_a_directory_that_a_link_loop_replaced_has_no_times(world):
+def test_no_times_are_set_on_a_directory_replaced_by_a_symlink_loop(world):
     members = [bare("d/e", DIR), soft("d", "d")]
     plain(world, *members)
     assert os.readlink(world / "d") == "d"

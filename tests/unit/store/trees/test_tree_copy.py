@@ -55,7 +55,7 @@ def test_a_tree_is_copied_with_its_attributes(source, target):
     assert (target / "pipe").is_fifo()
 
 
-def test_later_writes_stay_on_their_side(source, target):
+def test_later_writes_do_not_affect_the_other_tree(source, target):
     (source / "db").write_text("before")
     mirror(source, target)
     with (source / "db").open("r+") as file:
@@ -85,7 +85,7 @@ def test_the_next_pass_brings_changes_and_removals_only(source, target):
     assert (target / "folder").read_text() == "a file now"
 
 
-def test_what_an_interrupted_pass_left_is_cleared(source, target):
+def test_leftovers_of_an_interrupted_pass_are_cleared(source, target):
     (source / "file").write_text("whole")
     (target / "file.sampan-part").write_text("wh")
     mirror(source, target)
@@ -93,7 +93,7 @@ def test_what_an_interrupted_pass_left_is_cleared(source, target):
     assert (target / "file").read_text() == "whole"
 
 
-def test_holes_stay_holes(source, target):
+def test_sparse_files_remain_sparse(source, target):
     with (source / "sparse").open("wb") as file:
         file.write(b"start")
         file.seek(50 << 20)
@@ -105,7 +105,7 @@ def test_holes_stay_holes(source, target):
     assert (target / "sparse").read_bytes().endswith(b"end")
 
 
-def test_a_link_in_the_target_is_replaced_and_not_followed(source, target, tmp_path):
+def test_a_symlink_in_the_target_is_replaced_and_not_followed(source, target, tmp_path):
     (tmp_path / "outside").mkdir()
     (tmp_path / "outside/kept").write_text("kept")
     (source / "name").mkdir()
@@ -116,7 +116,7 @@ def test_a_link_in_the_target_is_replaced_and_not_followed(source, target, tmp_p
     assert names_in(tmp_path / "outside") == ["kept"]
 
 
-def test_owners_change_between_an_engine_that_shifts_them_and_another(source, target, tmp_path):
+def test_owners_are_translated_between_remapped_and_unmapped_engines(source, target, tmp_path):
     ranges = (IdRange(0, 100000, 65536),)
     (source / "file").write_text("x")
     (source / "link").symlink_to("file")
@@ -149,7 +149,7 @@ signal.sigwait([signal.SIGIO])
 """
 
 
-def test_a_leased_file_is_copied_when_its_holder_gives_way(source, target):
+def test_a_leased_file_is_copied_when_the_lease_is_released(source, target):
     (source / "leased").write_text("text")
     with subprocess.Popen([sys.executable, "-c", LEASE], cwd=source, stdout=-1) as holder:
         holder.stdout.readline()
@@ -177,7 +177,7 @@ def test_the_longest_names_and_those_like_a_temporary_one_are_copied(source, tar
 
 
 @pytest.mark.parametrize("step", ["open", "lseek", "open_beneath"])
-def test_an_error_of_the_disk_ends_the_copy(source, target, monkeypatch, step):
+def test_a_disk_error_aborts_the_copy(source, target, monkeypatch, step):
     (source / "folder").mkdir()
     (source / "folder/file").write_text("text")
     module = tree_copy if step == "open_beneath" else os

@@ -25,7 +25,7 @@ async def list_states(world, commits, kind):
     return [(item.id, item.status.state) for item in items if isinstance(item, kind)]
 
 
-async def test_a_task_goes_its_way_and_waits_where_it_shall(world):
+async def test_a_task_advances_up_to_its_desired_state(world):
     await world.begin(task("t1", desired=TaskState.READY))
     await world.until("t1", TaskState.READY)
     await asyncio.sleep(60)
@@ -39,7 +39,7 @@ async def test_a_task_goes_its_way_and_waits_where_it_shall(world):
     assert (status.err, status.container.exit_code) == ("task: non-zero exit (3)", 3)
 
 
-async def test_a_missing_image_rejects_and_what_is_on_its_way_is_waited_for(world):
+async def test_a_missing_image_rejects_a_task_and_pending_dependencies_are_awaited(world):
     world.machine.failures = {
         "gone": NotFound("No such image: gone"),
         "slow": DependencyNotReady("soon"),
@@ -52,7 +52,7 @@ async def test_a_missing_image_rejects_and_what_is_on_its_way_is_waited_for(worl
     assert (await world.until("t2", TaskState.RUNNING)).err == ""
 
 
-async def test_a_full_disk_rejects_what_is_new_and_keeps_what_runs(world):
+async def test_a_full_disk_rejects_new_tasks_and_keeps_running_tasks(world):
     await world.run("t1")
     world.machine.disk_full = True
     await world.store.apply(Create(task("t2")))
@@ -64,7 +64,7 @@ async def test_a_full_disk_rejects_what_is_new_and_keeps_what_runs(world):
     await world.until("t3", TaskState.RUNNING)
 
 
-async def test_a_wish_that_it_be_over_cuts_a_step_short(world):
+async def test_a_desired_state_of_shutdown_interrupts_the_current_step(world):
     world.machine.failures["slow"] = DependencyNotReady("soon")
     await world.begin(task("t1", image="slow"))
     await world.until("t1", TaskState.PREPARING)
@@ -72,7 +72,7 @@ async def test_a_wish_that_it_be_over_cuts_a_step_short(world):
     await world.until("t1", TaskState.SHUTDOWN, 5)
 
 
-async def test_a_node_that_is_cut_off_counts_as_down_and_goes_on(world):
+async def test_a_partitioned_node_counts_as_down_and_keeps_running(world):
     await world.run("t1", "t2")
     world.net.cut = True
     await until(lambda: world.node.status.state == NodeState.DOWN, 30)
@@ -88,7 +88,7 @@ async def test_a_node_that_is_cut_off_counts_as_down_and_goes_on(world):
     assert world.machine.starts["t1"] == 1
 
 
-async def test_tasks_that_were_taken_away_meanwhile_are_removed(world):
+async def test_tasks_that_were_unassigned_meanwhile_are_removed(world):
     await world.run("t1", "t2")
     world.net.cut = True
     await asyncio.sleep(5)
@@ -102,7 +102,7 @@ async def test_tasks_that_were_taken_away_meanwhile_are_removed(world):
 
 
 @pytest.mark.parametrize("connected", [True, False])
-async def test_a_restarted_agent_takes_up_what_runs(world, connected):
+async def test_a_restarted_agent_adopts_running_tasks(world, connected):
     await world.run("t1", "t2")
     await world.agent.kill()
     world.machine.containers["t2"].end(0)
@@ -119,7 +119,7 @@ async def test_a_restarted_agent_takes_up_what_runs(world, connected):
     assert not world.machine.containers["t1"].running
 
 
-async def test_an_end_that_no_manager_heard_of_survives_a_restart(world):
+async def test_an_unreported_task_exit_survives_a_restart(world):
     await world.run("t1")
     world.net.cut = True
     world.machine.containers["t1"].end(5)
@@ -131,7 +131,7 @@ async def test_an_end_that_no_manager_heard_of_survives_a_restart(world):
     assert (await world.until("t1", TaskState.FAILED)).err == "task: non-zero exit (5)"
 
 
-async def test_containers_of_a_former_life_go(world):
+async def test_containers_of_a_previous_swarm_membership_are_removed(world):
     await world.machine.create_controller(task("old"), None).prepare()
     await world.run("t1")
     assert set(world.machine.containers) == {"t1"}
@@ -150,7 +150,7 @@ async def test_a_manager_that_stops_hands_its_nodes_over(world):
         assert set(await list_states(world, commits, Node)) == {("node1", NodeState.READY)}
 
 
-async def test_a_manager_whose_etcd_is_silent_sends_its_nodes_elsewhere(world):
+async def test_a_manager_whose_etcd_is_unresponsive_redirects_its_nodes(world):
     world.managers.append(Manager(world.store))
     await world.run("t1")
     first, second = world.managers
@@ -177,7 +177,7 @@ async def test_a_task_that_is_assigned_again_while_it_is_removed_is_not_lost(wor
     assert "No such container" in world.task("t1").status.err
 
 
-async def test_a_node_that_was_declared_down_by_mistake_registers_anew(world):
+async def test_a_node_that_was_declared_down_by_mistake_registers_again(world):
     await world.run("t1")
     down = NodeStatus(state=NodeState.DOWN, since_ns=world.node.status.since_ns + 1)
     await change(world.store, world.node, status=down)
@@ -196,7 +196,7 @@ async def test_an_orphan_is_stopped(world):
     assert world.state("t1") == TaskState.ORPHANED
 
 
-async def test_secrets_come_with_the_tasks_that_use_them_and_go_with_them(world):
+async def test_secrets_are_delivered_and_removed_with_the_tasks_that_use_them(world):
     secrets = [Secret(id=name, spec=SecretSpec(Name=name, Data="YQ==")) for name in ("s1", "s2")]
     await world.begin(*secrets, task(Secrets=[{"File": {"Name": "a"}, "SecretID": "s1"}]))
     await world.until("t1", TaskState.RUNNING)

@@ -13,14 +13,14 @@ def assigned(revision, vtep=None, *removed):
     return Assigned(revision=revision, networks=networks, removed_tasks=removed)
 
 
-def test_only_the_newest_networks_count_and_come_first():
+def test_only_the_newest_network_state_is_applied_and_it_comes_first():
     waiting = []
     for message in (assigned(1, "a", "x"), assigned(2), assigned(3, "b", "y"), assigned(4, "c")):
         enqueue_message(waiting, message)
     assert waiting == [assigned(1, "c", "x"), assigned(2), assigned(3, None, "y"), assigned(4)]
 
 
-async def test_messages_are_taken_in_while_others_are_carried_out():
+async def test_messages_are_received_while_others_are_processed():
     begun = asyncio.Event()
     arrived = asyncio.Event()
 
@@ -40,7 +40,7 @@ async def test_messages_are_taken_in_while_others_are_carried_out():
     assert events == [assigned(1, "a"), assigned(2, "c"), assigned(3), ManagerShutdown()]
 
 
-async def test_a_lost_session_is_told_after_what_came_before():
+async def test_a_lost_session_is_reported_after_earlier_messages():
     async def messages():
         yield assigned(1)
         raise Unavailable("lost")

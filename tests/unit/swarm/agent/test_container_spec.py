@@ -20,7 +20,7 @@ def request(**parts):
     return make_create_request(made(**parts), NODE)
 
 
-def test_a_container_says_where_it_belongs():
+def test_a_container_has_the_swarm_labels_of_its_task():
     assert request(ContainerSpec={"Image": "x", "Labels": {"x": "y"}}).Labels == {
         "x": "y",
         "com.docker.swarm.node.id": "n1",
@@ -73,7 +73,7 @@ def test_payload_templates_see_environment_and_other_payloads():
 
 
 @pytest.mark.parametrize(("swap", "with_memory"), [(None, 0), (3, 9), (-1, -1)])
-def test_limits_are_the_container_s_and_reservations_the_scheduler_s(swap, with_memory):
+def test_limits_apply_to_the_container_and_reservations_to_the_scheduler(swap, with_memory):
     """As in Docker: a container with so small a reservation couldn't be made."""
     amounts = {"NanoCPUs": 5, "MemoryBytes": 6}
     resources = {"Limits": {**amounts, "Pids": 7}, "Reservations": amounts, "MemorySwappiness": 10}
@@ -82,7 +82,7 @@ def test_limits_are_the_container_s_and_reservations_the_scheduler_s(swap, with_
     assert (host.MemorySwap, host.MemorySwappiness) == (with_memory, 10)
 
 
-def test_what_plain_containers_have_services_have():
+def test_services_support_the_options_of_standalone_containers():
     """The members that the test on real nodes leaves out."""
     unconfined = {"Seccomp": {"Mode": "unconfined"}, "AppArmor": {"Mode": "disabled"}}
     host = request(
@@ -125,13 +125,13 @@ def test_networks_have_the_addresses_that_were_given():
     assert (first.MacAddress, first.Aliases) == ("02:42:0a:00:01:05", ["web"])
 
 
-def test_one_of_the_nodes_own_networks_beside_another_is_an_endpoint_too():
+def test_a_node_local_network_alongside_another_network_is_an_endpoint_too():
     both = TaskAttachment(network_id="bridge"), TaskAttachment(network_id="net1")
     assert request(networks=both[:1]).NetworkingConfig.EndpointsConfig is None
     assert set(request(networks=both).NetworkingConfig.EndpointsConfig) == {"bridge", "net1"}
 
 
-def test_only_host_mode_ports_are_the_containers_own():
+def test_only_host_mode_ports_are_published_by_the_container():
     ports = (
         PortConfig(Protocol="tcp", TargetPort=80, PublishedPort=8080, PublishMode="host"),
         PortConfig(Protocol="udp", TargetPort=53, PublishMode="host"),

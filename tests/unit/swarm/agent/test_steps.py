@@ -35,7 +35,7 @@ def test_each_state_has_its_step(observed, ready, running):
 
 @pytest.mark.parametrize("observed", ENDED)
 @pytest.mark.parametrize("desired", [S.READY, S.RUNNING, S.SHUTDOWN, S.REMOVE])
-def test_what_has_ended_takes_no_step(observed, desired):
+def test_a_terminal_state_has_no_step(observed, desired):
     assert choose_step(desired, observed) is None
 
 
@@ -50,7 +50,7 @@ def test_what_has_ended_takes_no_step(observed, desired):
         (TaskStep.STOP, S.PREPARING, S.SHUTDOWN, "shutdown"),
     ],
 )
-def test_success_moves_on(step, before, state, message):
+def test_success_advances_the_state(step, before, state, message):
     after = finish_step(TaskStatus(state=before, err="old"), step, None, ObservedTask(), 7)
     assert after == TaskStatus(state=state, message=message, timestamp_ns=7)
 
@@ -67,7 +67,7 @@ def test_success_moves_on(step, before, state, message):
         (TaskStep.STOP, S.RUNNING, NotFound("stuck"), S.RUNNING, True),
     ],
 )
-def test_failures_are_judged_in_one_place(step, before, failure, state, again):
+def test_failures_are_classified_centrally(step, before, failure, state, again):
     after = finish_step(TaskStatus(state=before), step, failure, ObservedTask(), 7)
     assert (after.state, after.err) == (state, failure.message)
     assert needs_retry(step, failure) is again
@@ -82,7 +82,7 @@ def test_an_exit_code_is_kept_with_the_container():
     assert after.err == "task: non-zero exit (143): dockerexec: unhealthy container"
 
 
-def test_a_step_that_is_entered_again_is_no_news():
+def test_reentering_a_step_reports_no_status_change():
     preparing = TaskStatus(state=S.PREPARING, err="soon", timestamp_ns=1)
     assert enter_step(preparing, TaskStep.PREPARE, 9) is preparing
     assert enter_step(TaskStatus(state=S.READY), TaskStep.START, 9).state is S.STARTING

@@ -40,7 +40,7 @@ async def stopping(world, slow_s):
 
 
 @pytest.mark.parametrize("more", [0, 1], ids=["one manager", "a manager for each node"])
-async def test_a_task_ends_when_the_slowest_node_has_stopped_sending_to_it(world, more):
+async def test_a_task_stops_when_the_slowest_node_has_stopped_sending_to_it(world, more):
     world.managers += [Manager(world.store) for _ in range(more)]
     async with stopping(world, 2) as far:
         while leads_to_first(far):

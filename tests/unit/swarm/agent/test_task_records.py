@@ -7,7 +7,7 @@ from sampan.swarm.states import TaskState
 from simulation.objects import task
 
 
-def test_records_are_for_root_alone_and_come_back_until_they_are_forgotten(tmp_path):
+def test_records_are_root_only_and_persist_until_they_are_removed(tmp_path):
     async def scenario() -> None:
         records = TaskRecords(tmp_path / "tasks", Workers())
         assert await records.load() == []

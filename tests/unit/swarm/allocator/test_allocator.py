@@ -42,7 +42,7 @@ def list_ids(places):
     return [place.network_id for place in places]
 
 
-async def test_networks_take_turns_in_the_pool_and_never_a_vxlan_id(swarm):
+async def test_networks_get_consecutive_subnets_and_never_share_a_vxlan_id(swarm):
     await swarm.store.apply(*(Create(Network(id=name, name=name)) for name in ("one", "two")))
     await sleep(0.1)
     _, first, _ = networks = swarm.tables.all(Network)
@@ -81,7 +81,7 @@ async def test_a_service_its_tasks_and_while_needed_their_nodes_have_addresses(s
     await until(lambda: list_ids(swarm.node(swarm.nodes[0]).attachments) == both[:1])
 
 
-async def test_addresses_are_free_again_when_a_task_ended_and_a_new_leader_knows(swarm):
+async def test_addresses_are_released_when_a_task_exits_also_for_a_new_leader(swarm):
     await add_network(swarm, subnet="10.9.0.0/29")  # five but the gateway
     web = await swarm.create(nodes=1, replicas=4, on=["net"])
     await sleep(3)
@@ -93,7 +93,7 @@ async def test_addresses_are_free_again_when_a_task_ended_and_a_new_leader_knows
     assert len(held) == len(set(held)) == 4
 
 
-async def test_a_full_network_says_so_and_serves_who_waits_when_there_is_room(swarm):
+async def test_a_full_network_is_reported_and_waiting_tasks_get_released_addresses(swarm):
     await add_network(swarm, subnet="10.9.0.0/29")  # five, and the gateway
     first = await swarm.start(nodes=1, replicas=5, on=["net"], EndpointSpec=ROBIN)
     second = await swarm.create(name="second", replicas=2, on=["net"], EndpointSpec=ROBIN)
@@ -124,7 +124,7 @@ async def test_an_address_that_is_being_written_is_not_given_again():
     assert third.item.networks[0].addresses
 
 
-async def test_ports_are_given_from_the_pool_kept_and_given_back(swarm):
+async def test_ports_are_allocated_from_the_pool_kept_and_released(swarm):
     web = await swarm.start(nodes=1, ports=[port(80), port(81)])
     assert [published.PublishedPort for published in web.record.endpoint.ports] == [30000, 30001]
     before = web.running
@@ -145,7 +145,7 @@ async def test_a_second_holder_of_a_port_waits_until_the_first_is_gone(swarm):
     await second.until_running(1)
 
 
-async def test_round_robin_names_and_networks_of_the_node_take_no_address(swarm):
+async def test_dnsrr_services_and_node_local_networks_get_no_address(swarm):
     await add_network(swarm)
     endpoint = (await swarm.start(nodes=1, on=["net"], EndpointSpec=ROBIN)).record.endpoint
     assert (endpoint.mode, endpoint.virtual_ips) == ("dnsrr", ())
@@ -167,7 +167,7 @@ async def test_host_ports_are_not_taken_in_the_cluster(swarm):
     await until(lambda: {*made[0].loads, *made[1].loads} == set(nodes))
 
 
-async def test_a_plain_containers_place_is_allocated_confirmed_and_cleared_away(swarm):
+async def test_a_standalone_container_attachment_is_allocated_confirmed_and_released(swarm):
     [node_id] = await swarm.add_nodes(1)
     await add_network(swarm)
     swarm.behave(runs_for_s=5, ends=TaskState.COMPLETE)
@@ -180,7 +180,7 @@ async def test_a_plain_containers_place_is_allocated_confirmed_and_cleared_away(
     await until(lambda: swarm.tables.count(Task) == 0)
 
 
-async def test_ingress_may_be_made_anew_under_another_name(swarm):
+async def test_ingress_may_be_recreated_under_another_name(swarm):
     [node_id] = await swarm.add_nodes(1)
     await sleep(0.1)
     await swarm.store.apply(Remove(swarm.tables.find_named(Network, "ingress")))
@@ -192,7 +192,7 @@ async def test_ingress_may_be_made_anew_under_another_name(swarm):
     assert len(swarm.node(node_id).attachments) == 1
 
 
-async def test_a_service_without_a_virtual_address_says_why_its_tasks_wait(swarm):
+async def test_a_service_without_a_vip_reports_why_its_tasks_wait(swarm):
     await add_network(swarm, subnet="10.9.0.0/30")  # one besides the gateway
     first = await swarm.create(nodes=1, on=["net"])
     second = await swarm.create(name="late", replicas=2, on=["net"])

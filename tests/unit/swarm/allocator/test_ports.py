@@ -12,7 +12,7 @@ def _service(name, *ports, given=()):
     return Service(id=name, spec=spec(name, ports=ports), endpoint=ServiceEndpoint(ports=given))
 
 
-def test_a_port_is_one_services_until_it_gives_it_back():
+def test_a_port_belongs_to_one_service_until_it_is_released():
     ports = MeshPortAllocator()
     held = _service("a", ingress_port(1, 80), given=(ingress_port(1, 80),))
     ports.sync(held)
@@ -24,14 +24,14 @@ def test_a_port_is_one_services_until_it_gives_it_back():
     assert ports.allocate(_service("d", ingress_port(2, 80))) == (ingress_port(2, 80),)
 
 
-def test_what_a_stored_service_no_longer_has_is_free():
+def test_ports_that_a_stored_service_no_longer_has_are_released():
     ports = MeshPortAllocator()
     ports.sync(_service("a", given=(ingress_port(1, 80),)))
     ports.sync(_service("a", given=(ingress_port(1, 81),)))
     assert ports.allocate(_service("b", ingress_port(2, 80))) is not None
 
 
-def test_numbers_of_the_pool_go_round():
+def test_port_allocation_wraps_around_the_pool():
     ports = MeshPortAllocator()
     count = LAST_DYNAMIC_PORT - FIRST_DYNAMIC_PORT + 1
     given = []

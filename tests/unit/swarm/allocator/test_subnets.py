@@ -28,7 +28,7 @@ def test_pools_and_sizes_of_the_cluster_are_used_in_order():
         allocate_network(Network(id="7", name="7"), others, cluster)
 
 
-def test_new_networks_have_room_for_4000_and_none_holds_a_nodes_own_address():
+def test_new_networks_fit_4000_addresses_and_never_contain_a_node_address():
     new = Network(id="n", name="n")
     dockers = Cluster(id="c", spec=SwarmSpec(), subnet_size=24)  # what its client always asks for
     assert allocate_network(new, [], dockers).subnets == ("10.0.0.0/20",)
@@ -41,7 +41,7 @@ def test_new_networks_have_room_for_4000_and_none_holds_a_nodes_own_address():
     assert allocate_network(new, [], dockers, nodes).subnets == ("10.0.32.0/20",)
 
 
-def test_a_subnet_that_was_asked_for_is_taken_or_refused():
+def test_a_requested_subnet_is_allocated_or_refused():
     others = [Network(id="o", name="o", subnets=("10.0.0.0/24",), gateways=("",), vni=4096)]
     made = allocate_network(_asking("10.5.0.0/16", Gateway="10.5.0.9"), others, None)
     assert (made.subnets, made.gateways) == (("10.5.0.0/16",), ("10.5.0.9",))
@@ -49,7 +49,7 @@ def test_a_subnet_that_was_asked_for_is_taken_or_refused():
         allocate_network(_asking("10.0.0.128/25"), others, None)
 
 
-def test_addresses_go_round_before_one_is_given_again():
+def test_allocation_cycles_through_the_subnet_before_reusing_an_address():
     network = Network(id="n", name="n", subnets=("10.0.0.0/29",), gateways=("10.0.0.1",), vni=4096)
     addresses = AddressPools()
     addresses.put_network(network)

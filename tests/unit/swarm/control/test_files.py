@@ -64,7 +64,7 @@ def test_secrets_have_names_and_limits(manager, spec, text):
         manager.do(manager.control.secrets.create(spec))
 
 
-def test_the_largest_payloads_are_taken_and_a_name_once(manager, secrets, configs):
+def test_maximum_size_payloads_are_accepted_and_names_are_unique(manager, secrets, configs):
     manager.do(secrets.create(SecretSpec(Name="large", Data=data("x" * 511999))))
     manager.do(configs.create(ConfigSpec(Name="large", Data=data("x" * 1023999))))
     with pytest.raises(AlreadyExists, match="code = AlreadyExists desc = config c already exists"):
@@ -87,7 +87,7 @@ def test_only_labels_of_a_config_change_unless_a_label_allows_more(manager, conf
     assert configs.inspect("c").Spec == new
 
 
-def test_content_changes_and_comes_back(manager, secrets):
+def test_content_can_be_changed_and_rolled_back(manager, secrets):
     assert secrets.inspect("s").Editions is None
     change(manager, "two")
     change(manager, "two")  # the same again is no edition
@@ -96,7 +96,7 @@ def test_content_changes_and_comes_back(manager, secrets):
     assert secrets.inspect("s").Spec.Data == ""
 
 
-def test_there_may_be_nothing_to_go_back_to(manager, secrets):
+def test_rollback_without_a_previous_revision(manager, secrets):
     with pytest.raises(InvalidArgument, match="secret s has no previous content"):
         change(manager, "", "previous")
     with pytest.raises(InvalidArgument, match="content is new or previous"):
@@ -106,14 +106,16 @@ def test_there_may_be_nothing_to_go_back_to(manager, secrets):
     assert manager.store.tables.find_named(Secret, "s").spec.Data == data("one")
 
 
-def test_content_is_judged_before_the_version(manager, secrets):
+def test_content_is_validated_before_the_version(manager, secrets):
     """`stack deploy --dry-run` learns by it whether a secret's content changed."""
     for text, why in (("two", "only updates to Labels"), ("one", "out of sequence")):
         with pytest.raises(SampanError, match=why):
             manager.do(secrets.update("s", 0, SecretSpec(Name="s", Data=data(text))))
 
 
-def test_services_that_use_them_are_rolled_over_and_keep_them(manager, secrets, configs):
+def test_services_get_a_rolling_update_and_keep_their_secrets_and_configs(
+    manager, secrets, configs
+):
     secret = {"SecretID": secrets.inspect("s").ID, "SecretName": "s", "File": {"Name": "s"}}
     config = {"ConfigID": configs.inspect("c").ID, "ConfigName": "c", "File": {"Name": "/c"}}
     manager.service(Secrets=[secret], Configs=[config])
@@ -133,7 +135,7 @@ def test_services_that_use_them_are_rolled_over_and_keep_them(manager, secrets, 
     manager.do(configs.remove("c"))
 
 
-def test_a_record_stays_small_enough_for_the_store():
+def test_a_record_remains_small_enough_for_the_store():
     secret = Secret(id="s", spec=SecretSpec(Name="s", Data="a"))
     for number in range(9):
         secret = replace_content(secret, str(number) * 400_000, number, ContentReaction())

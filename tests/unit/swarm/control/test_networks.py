@@ -91,14 +91,14 @@ def subnet(text, part=""):
         ({"ConfigFrom": {"Network": "c"}}, Unsupported, "from a configuration network"),
     ],
 )
-def test_networks_that_cant_be(manager, asked, kind, why):
+def test_invalid_networks_are_refused(manager, asked, kind, why):
     create_network(manager, "in", Driver="", Ingress=True)
     manager.network("old", subnets=("10.0.9.0/24",), vni=4097)
     with pytest.raises(kind, match=why):
         create_network(manager, **asked)
 
 
-def test_a_network_in_use_stays(manager):
+def test_a_network_in_use_cannot_be_removed(manager):
     identifier = create_network(manager)
     networks = manager.control.networks
     why = (

@@ -37,7 +37,7 @@ def change(manager, name, version=0, **members):
     manager.do(manager.control.nodes.update(name, version, NodeSpec(**given)))
 
 
-def test_the_last_manager_stays_one(manager):
+def test_the_last_manager_cannot_be_demoted(manager):
     manager.put(node("n1", role="manager"))
     why = f"{PRECONDITION}attempting to demote the last manager of the swarm"
     with refused(why, InvalidArgument):
@@ -53,7 +53,7 @@ def test_a_demotion_may_not_lose_the_quorum(manager):
     change(manager, "n3")
 
 
-def test_nodes_take_only_known_words(manager):
+def test_invalid_roles_and_availabilities_are_refused(manager):
     manager.put(node("n1"))
     with pytest.raises(InvalidArgument, match='invalid Role: "xx"'):
         change(manager, "n1", Role="xx")
@@ -89,12 +89,12 @@ def test_the_removal_of_a_node_waits_for_its_demotion(manager):
     assert manager.store.tables.all(Node) == []
 
 
-def test_wrong_values_of_node_filters_are_told(manager):
+def test_invalid_node_filter_values_are_reported(manager):
     with pytest.raises(SampanError, match="Invalid role filter: 'x'"):
         manager.control.nodes.list(where(role="x"))
 
 
-def test_a_nodes_state_makes_no_client_stale(manager):
+def test_a_node_status_change_causes_no_version_conflict(manager):
     manager.put(node("n1"))
     seen = manager.store.tables.find(Node, "n1")
     manager.do(manager.store.apply(Update(seen)))  # as the dispatcher does

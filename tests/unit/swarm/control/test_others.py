@@ -15,7 +15,7 @@ from sampan.wire.swarm import CertificateConfig, OrchestrationConfig, SwarmSpec
 from simulation.objects import node, spec, task
 
 
-def test_an_update_of_the_swarm_replaces_only_what_it_says(manager):
+def test_a_swarm_update_replaces_only_the_given_fields(manager):
     clusters = manager.control.cluster
     version = manager.store.tables.cluster.version
     wanted = SwarmSpec(Orchestration=OrchestrationConfig(TaskHistoryRetentionLimit=3))
@@ -46,7 +46,7 @@ def read_logs(manager, **options):
     return service, manager.do(collect())
 
 
-def test_log_records_say_whose_they_are(manager):
+def test_log_records_identify_their_source(manager):
     service, frames = read_logs(manager, details=True, timestamps=True)
     details = (
         f"com.docker.swarm.node.id=n,com.docker.swarm.service.id={service},"
@@ -55,20 +55,20 @@ def test_log_records_say_whose_they_are(manager):
     assert frames == [(2, f"1970-01-01T00:00:00.000000001Z {details} hi\n".encode())]
 
 
-def test_what_cant_be_read_is_told_at_the_end(manager):
+def test_unreadable_logs_are_reported_at_the_end(manager):
     manager.parts.failure = SampanError("node n didn't answer")
     _, frames = read_logs(manager)
     assert frames == [(2, b"hi\n"), (3, b"node n didn't answer\n")]
 
 
-def test_updates_of_services_say_what_changed():
+def test_service_update_events_list_the_changes():
     old, new = (Service(id="s", spec=spec(replicas=count)) for count in (1, 3))
     event = make_client_event(StoreEvent(StoreAction.UPDATED, new, old))
     assert (event.type, event.action) == ("service", "update")
     assert event.attributes == {"name": "web", "replicas.old": "1", "replicas.new": "3"}
 
 
-def test_beats_of_nodes_and_tasks_are_no_events():
+def test_node_heartbeats_and_task_updates_emit_no_events():
     old = node(description=NodeDescription(hostname="vm"))
     ready = replace(old, status=NodeStatus(state=NodeState.READY))
     event = make_client_event(StoreEvent(StoreAction.UPDATED, ready, old))

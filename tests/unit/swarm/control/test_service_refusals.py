@@ -70,14 +70,14 @@ TWO = {"Replicated": {"Replicas": 2}}
 
 
 @pytest.mark.parametrize("text", REFUSALS)
-def test_what_cant_be_is_refused_in_dockerds_words(manager, text):
+def test_invalid_specs_are_refused_with_dockerd_messages(manager, text):
     with refused(text):
         manager.service(**REFUSALS[text])
     assert not manager.control.services.list(Filters())
 
 
 @pytest.mark.parametrize("name", ["bad name", "long" * 12 + "-"])
-def test_a_name_is_one_of_dns(manager, name):
+def test_a_name_must_be_a_valid_dns_name(manager, name):
     with refused(f"{INVALID}name must be valid as a DNS name component"):
         manager.service(name=name)
 
@@ -121,7 +121,7 @@ def test_volumes_that_cannot_move_are_refused(manager, mounts, parts, why):
         ({"org.sampan.rebalance": "-5s"}, "the duration must be greater than 0"),
     ],
 )
-def test_labels_that_mean_something_are_checked(manager, labels, why):
+def test_recognized_labels_are_validated(manager, labels, why):
     with pytest.raises(InvalidArgument, match=why):
         manager.service(Labels=labels)
 

@@ -7,7 +7,7 @@ from simulation.objects import GLOBAL, GLOBAL_JOB
 from unit.swarm.control.conftest import PRECONDITION, refused
 
 
-def test_an_update_keeps_what_was_before_and_a_rollback_takes_it_with_its_version(manager):
+def test_an_update_keeps_the_previous_spec_and_rollback_restores_it_with_its_version(manager):
     why = f"service {manager.service(Labels={'a': '1'})} does not have a previous spec"
     with refused(PRECONDITION + why, InvalidArgument):
         manager.update(rollback="previous")
@@ -24,7 +24,7 @@ def test_an_update_keeps_what_was_before_and_a_rollback_takes_it_with_its_versio
     assert manager.web.spec.Labels == {"a": "2"}
 
 
-def test_a_job_runs_anew_after_a_rollback_too(manager):
+def test_a_job_also_runs_again_after_a_rollback(manager):
     manager.service(Mode=GLOBAL_JOB, Labels={"a": "1"})
     manager.update(Mode=GLOBAL_JOB)
     manager.update(Mode=GLOBAL_JOB, rollback="previous")
@@ -46,7 +46,7 @@ def test_a_client_is_stale_after_another_client_s_change_or_a_rollback_only(mana
     manager.update(Labels={"a": "3"})
 
 
-def test_name_and_mode_stay(manager):
+def test_name_and_mode_cannot_be_changed(manager):
     manager.service()
     rpc = "rpc error: code = Unimplemented desc = "
     with refused(f"{rpc}renaming services is not supported", Unsupported):

@@ -70,7 +70,7 @@ def test_a_job_gets_its_numbers_and_its_status(manager):
     assert "LastExecution" in view["JobStatus"]
 
 
-def test_a_service_without_name_gets_one_and_a_name_is_given_once(manager):
+def test_an_unnamed_service_gets_a_name_and_names_are_unique(manager):
     manager.service(name="")
     with pytest.raises(
         AlreadyExists, match="name conflicts with an existing object: service a_cook"
@@ -78,7 +78,7 @@ def test_a_service_without_name_gets_one_and_a_name_is_given_once(manager):
         manager.service(name="a_cook")
 
 
-def test_a_port_belongs_to_one_service_unless_it_is_the_host_s(manager):
+def test_a_port_belongs_to_one_service_unless_it_uses_host_mode(manager):
     manager.network("ingress", ingress=True)
     first = manager.service(ports=[port(80, 81)])
     why = f"{INVALID}port '81' is already in use by service 'web' ({first}) as an ingress port"
@@ -95,7 +95,7 @@ def test_networks_are_kept_by_id(manager):
     assert view["Spec"]["Networks"] == [{"Target": "backid", "Aliases": ["w"]}]
 
 
-def test_lookup_takes_id_then_name_then_the_beginning_of_an_id(manager):
+def test_lookup_tries_id_then_name_then_id_prefix(manager):
     first = manager.service(name="a")
     second = manager.service(name="b")
     tables = manager.store.tables
@@ -108,7 +108,7 @@ def test_lookup_takes_id_then_name_then_the_beginning_of_an_id(manager):
         get_object(tables, Service, "xy")
 
 
-def test_filters_choose(manager):
+def test_filters_select_services(manager):
     manager.service(name="web", Labels={"a": "1"})
     manager.service(name="web2", Mode=GLOBAL)
 

@@ -68,7 +68,7 @@ def test_a_task_is_shown_as_dockerd_shows_it(manager):
     }
 
 
-def test_the_hidden_filter_keeps_tasks_of_the_present_spec(manager):
+def test_the_hidden_filter_keeps_tasks_of_the_current_spec(manager):
     service = manager.service()
     held = manager.web
     manager.put(
@@ -80,7 +80,7 @@ def test_the_hidden_filter_keeps_tasks_of_the_present_spec(manager):
     assert [view.ID for view in manager.control.tasks.list(wanted)] == ["new", "same"]
 
 
-def test_tasks_are_chosen_by_node_service_label_and_wish(manager):
+def test_tasks_are_filtered_by_node_service_label_and_desired_state(manager):
     manager.put(node("n1"), task("t1", desired=TaskState.SHUTDOWN, node_id="n1"))
     manager.put(task("t2", service_labels={"a": "b"}, slot=2))
     manager.put(task("plain", spec=TaskSpec(Runtime="attachment")))

@@ -27,7 +27,7 @@ def report(task_id, state, at_ns=1, message=""):
     return TaskReport(task_id=task_id, status=status)
 
 
-async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
+async def test_a_barrier_never_precedes_the_changes_that_it_was_requested_for():
     told = Mock(take_all=lambda: Assigned(revision=1), take_changes=lambda: Assigned(revision=2))
     parts = {"identifier": "s", "node_id": "node1", "since_ns": 0, "period_ns": NANOS}
     session = NodeSession(**parts, assignments=told, clock=VirtualClock(), barriers=True)
@@ -45,7 +45,7 @@ async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
         assert await anext(stream) == Barrier(number=second)
 
 
-async def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
+async def test_a_node_receives_only_its_own_tasks_and_only_changes():
     store = await make_store(task(), task("t2", node_id="node2"), task("t3", TaskState.PENDING))
     told = Assignments("node1", store.tables, NetworkStates(store.tables))
     first = told.take_all()
@@ -98,14 +98,14 @@ async def test_reports_are_written_together_and_again_after_a_lost_race(world, l
     ],
     ids=["a step back", "another node's", "removed", "older", "a manager's"],
 )
-async def test_what_is_no_news_is_dropped(world, node_id, sent):
+async def test_redundant_reports_are_dropped(world, node_id, sent):
     running = TaskStatus(state=TaskState.RUNNING, timestamp_ns=5)
     await begin(world.store, task(status=running))
     await world.managers[0].dispatcher._reports.write(node_id, [sent])
     assert world.task("t1").status == running
 
 
-async def test_a_stranger_and_an_old_session_are_refused(world):
+async def test_an_unknown_node_and_an_old_session_are_refused(world):
     store = world.store
     (manager,) = world.managers
     await begin(store)
@@ -121,7 +121,7 @@ async def test_a_stranger_and_an_old_session_are_refused(world):
             assert await manager.dispatcher.handle_heartbeat("node1", new.session) == 5_000_000_000
 
 
-async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_run(world):
+async def test_a_manager_whose_replica_is_behind_waits_before_it_sends_assignments(world):
     store = world.store
     (manager,) = world.managers
     await begin(store)
@@ -138,7 +138,7 @@ async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_ru
     await stream.aclose()
 
 
-async def test_the_leader_declares_down_what_nobody_has_in_session():
+async def test_the_leader_marks_nodes_without_a_session_as_down():
     clock = VirtualClock()
     ready = NodeStatus(state=NodeState.READY, since_ns=clock.now_ns())
     store = await make_store(*(node(f"n{number}", status=ready) for number in range(3)))
@@ -178,7 +178,7 @@ async def test_logs_come_from_the_node_in_order_with_few_round_trips_and_no_paus
     assert len(lines) == len(many) + 1
 
 
-async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
+async def test_following_logs_includes_later_tasks_until_the_reader_disconnects(world):
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "one")], "t2": [line("t2", "two")]}
     reading = read_logs(world, follow=True)
@@ -189,13 +189,13 @@ async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
     assert not world.managers[0].broker._queues
 
 
-async def test_a_node_that_cannot_be_asked_is_told_of_at_the_end(world):
+async def test_an_unreachable_node_is_reported_at_the_end(world):
     await begin(world.store, task(state=TaskState.RUNNING))
     with pytest.raises(IncompleteLogs, match="node node1 is not available"):
         await anext(read_logs(world))
 
 
-async def test_a_reader_that_stops_holds_few_lines_no_commits_and_no_other_reader(world):
+async def test_a_stalled_reader_buffers_few_lines_and_blocks_no_commits_or_readers(world):
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "x" * 1000)] * 20_000}
     watchers = len(world.store._watchers._watchers)

@@ -34,7 +34,7 @@ def test_etcdutl_is_preferred(tmp_path, member):
     assert said.startswith(f"etcdutl snapshot restore {tmp_path}/1.snap --name n ")
 
 
-def test_without_either_the_package_is_named(tmp_path, member):
+def test_without_etcdutl_or_etcdctl_the_package_to_install_is_reported(tmp_path, member):
     (tmp_path / "1.snap").touch()
     with pytest.raises(Unsupported, match="etcdutl or etcdctl") as refused:
         asyncio.run(restore(tmp_path, member))

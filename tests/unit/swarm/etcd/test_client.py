@@ -45,13 +45,13 @@ def ask(answer, *, status=200, stream=False):
         (13, EtcdUnavailable),
     ],
 )
-def test_only_etcds_own_no_is_a_refusal(code, failure):
+def test_only_an_error_from_etcd_itself_is_a_refusal(code, failure):
     with pytest.raises(failure, match="why"):
         ask(b'{"error": "why", "message": "why", "code": %d}' % code, status=500)
 
 
 @pytest.mark.parametrize("answer", [b"", b"<html>", b"[]"])
-def test_what_isnt_understood_is_silence(answer):
+def test_an_unparsable_response_counts_as_no_response(answer):
     with pytest.raises(EtcdUnavailable):
         ask(answer)
 
@@ -62,7 +62,7 @@ def test_a_stream_is_one_result_a_line():
         ask(b'{"result": {}}\n{"error": {"grpc_code": 14, "message": "gone"}}\n', stream=True)
 
 
-def test_nobody_there_is_silence():
+def test_a_refused_connection_counts_as_no_response():
     async def main():
         client = EtcdClient(["http://127.0.0.1:1", "http://127.0.0.1:2"])
         try:
@@ -75,5 +75,5 @@ def test_nobody_there_is_silence():
     asyncio.run(main())
 
 
-def test_the_end_of_a_prefix():
+def test_the_range_end_of_a_prefix():
     assert select_prefix("/sampan/v1/")["range_end"] == encode_base64("/sampan/v10")

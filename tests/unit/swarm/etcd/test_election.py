@@ -97,7 +97,7 @@ def two():
     return Two()
 
 
-def test_the_first_that_asks_leads_and_stays(two):
+def test_the_first_candidate_becomes_and_remains_the_leader(two):
     assert two.ask(two.first)
     for _ in range(20):
         two.etcd.now += TTL_S / 2
@@ -106,7 +106,7 @@ def test_the_first_that_asks_leads_and_stays(two):
         assert (status.is_leader, status.leader, status.member) == (False, "one", "two")
 
 
-def test_who_is_silent_stops_before_another_leads(two):
+def test_a_disconnected_leader_steps_down_before_another_is_elected(two):
     assert two.ask(two.first)
     two.clients[0].silent = True
     led = []
@@ -120,7 +120,7 @@ def test_who_is_silent_stops_before_another_leads(two):
     assert not two.ask(two.first)
 
 
-def test_answers_that_are_lost_never_make_two_leaders(two):
+def test_lost_responses_never_cause_two_leaders(two):
     two.clients[0].loses_answers = True
     assert not two.leads(two.first)
     assert not two.leads(two.first)
@@ -129,7 +129,7 @@ def test_answers_that_are_lost_never_make_two_leaders(two):
     assert not two.ask(two.second)
 
 
-def test_a_written_key_whose_answer_was_lost_is_its_own(two):
+def test_a_candidate_recognizes_its_key_after_a_lost_response(two):
     asyncio.run(two.first.fetch_status())
     asyncio.run(two.first.resign())
     asyncio.run(two.first._ensure_lease(1.0))
@@ -149,7 +149,7 @@ def test_a_lease_that_is_gone_is_replaced(two):
     assert two.ask(two.first)
 
 
-def test_an_earlier_life_does_not_lead(two):
+def test_a_key_from_before_a_restart_does_not_grant_leadership(two):
     assert two.ask(two.first)
     again = Election(FakeClient(two.etcd), "one", "/x/", lambda: two.etcd.now)
     status = asyncio.run(again.fetch_status())
@@ -159,7 +159,7 @@ def test_an_earlier_life_does_not_lead(two):
 
 
 @pytest.mark.parametrize("has_successor", [True, False])
-def test_who_hands_over_stands_back_for_another_and_else_leads_again(two, has_successor):
+def test_a_resigning_leader_yields_to_another_candidate_or_else_leads_again(two, has_successor):
     assert two.ask(two.first)
     asyncio.run(two.first.transfer_leadership("two"))
     assert not two.ask(two.first)
@@ -168,7 +168,7 @@ def test_who_hands_over_stands_back_for_another_and_else_leads_again(two, has_su
     assert two.ask(two.first) is not has_successor
 
 
-def test_only_the_last_manager_may_not_go(two):
+def test_only_the_last_manager_cannot_be_removed(two):
     two.first.check_removal({"one": True, "two": False}, "two")
     two.first.check_removal({"one": True, "two": False}, "one")
     with pytest.raises(LastManager):

@@ -12,7 +12,7 @@ def configured(*endpoints, **settings):
     return parse_external_etcd(endpoints, **given)
 
 
-def test_without_endpoints_there_is_none():
+def test_without_endpoints_there_is_no_external_etcd():
     assert configured() is None
 
 
@@ -39,7 +39,7 @@ def test_the_prefix_ends_with_a_slash():
         ((), {"user": "sampan", "password_file": "/p"}),
     ],
 )
-def test_what_makes_no_sense_is_refused(endpoints, settings):
+def test_invalid_settings_are_refused(endpoints, settings):
     with pytest.raises(InvalidArgument):
         configured(*endpoints, **settings)
 
@@ -52,13 +52,13 @@ async def _asked(etcd):
         await client.close()
 
 
-def test_certificates_that_are_missing_are_named(tmp_path):
+def test_missing_certificates_are_reported(tmp_path):
     missing = str(tmp_path / "ca.pem")
     with pytest.raises(EtcdUnavailable, match=r"ca\.pem|No such file"):
         asyncio.run(_asked(ExternalEtcd(("https://127.0.0.1:1",), ca=missing)))
 
 
-def test_a_password_that_cannot_be_read_is_named(tmp_path):
+def test_an_unreadable_password_file_is_reported(tmp_path):
     missing = str(tmp_path / "password")
     etcd = ExternalEtcd(("http://127.0.0.1:1",), user="sampan", password_file=missing)
     with pytest.raises(EtcdUnavailable, match=r"its password can't be read: .*No such file"):

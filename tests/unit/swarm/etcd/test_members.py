@@ -21,7 +21,7 @@ def test_quorum_is_a_majority():
         ({"a": True, "b": True, "c": True, "d": False, "e": False}, LossOfQuorum),
     ],
 )
-def test_who_may_go(reachable, refusal):
+def test_which_members_can_be_removed(reachable, refusal):
     if refusal is None:
         check_removal(reachable, "a")
     else:

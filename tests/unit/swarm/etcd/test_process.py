@@ -37,7 +37,7 @@ def test_with_certificates_peers_must_be_managers():
     assert "--initial-cluster-state=existing" in words
 
 
-def test_a_machine_without_etcd_is_told_what_to_install(monkeypatch, tmp_path):
+def test_missing_etcd_gets_an_install_hint(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(EtcdMissing) as refused:
         asyncio.run(EtcdProcess(settings(data_dir=tmp_path)).run())
@@ -59,7 +59,7 @@ exec sleep 60
     ("version", "refused"),
     [("3.4.23", ""), ("3.5.9", ""), ("3.6.1", "nothing"), ("3.7.1", "experimental-")],
 )
-def test_a_flag_that_was_renamed_is_given_as_the_program_knows_it(
+def test_a_renamed_flag_uses_the_name_that_the_installed_etcd_supports(
     monkeypatch, tmp_path, version, refused
 ):
     script = ETCD.format(version=version, refused=refused)
@@ -67,7 +67,7 @@ def test_a_flag_that_was_renamed_is_given_as_the_program_knows_it(
     asyncio.run(run_until_started(monkeypatch, tmp_path, script, 1, tls=files))
 
 
-def test_a_process_that_ends_is_started_again_and_its_words_kept(monkeypatch, tmp_path):
+def test_an_exited_process_is_restarted_and_its_output_is_kept(monkeypatch, tmp_path):
     monkeypatch.setattr(process, "MIN_BACKOFF_S", 0.01)
     script = '#!/bin/sh\necho x >> "$0.starts"\necho broken >&2\nexit 3\n'
     assert asyncio.run(run_until_started(monkeypatch, tmp_path, script, 3)).pid is None
@@ -95,14 +95,14 @@ async def run_until_started(monkeypatch, folder, script, times, **more):
     return etcd
 
 
-def test_a_lone_member_ticks_slowly_until_a_second_comes():
+def test_a_single_member_has_a_slow_heartbeat_until_a_second_joins():
     lone = EtcdProcess(settings(is_alone=True))
     assert "--heartbeat-interval=150" in make_arguments(lone.settings)
     assert [lone.switch_to_cluster_timing(), lone.switch_to_cluster_timing()] == [True, False]
     assert "--heartbeat-interval=50" in make_arguments(lone.settings)
 
 
-async def test_a_word_about_a_leader_ends_a_rest_and_is_no_last_word():
+async def test_a_leader_log_line_ends_the_idle_wait_and_is_not_kept_as_an_error():
     member = EtcdProcess(settings())
     log = asyncio.StreamReader()
     listening = asyncio.ensure_future(member._read_stderr(SimpleNamespace(stderr=log)))

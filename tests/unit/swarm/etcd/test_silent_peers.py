@@ -22,7 +22,7 @@ def test_peers_are_the_members_addresses():
     assert list_peer_addresses(members) == {("10.0.0.2", 7946), ("fd00::2", 9000)}
 
 
-def test_only_silent_connections_with_members_are_chosen():
+def test_only_unresponsive_connections_to_members_are_selected():
     known = frozenset({("10.0.0.2", 7946)})
     outgoing = _connection("10.0.0.2")
     incoming = _connection("10.0.0.2", local_port=OWN_PORT, remote_port=50000)

@@ -43,7 +43,7 @@ def test_the_only_address_is_advertised():
     assert (chosen.advertise, chosen.data_path) == ("192.0.2.5:2377", "192.0.2.5")
 
 
-def test_the_listen_address_is_advertised_when_it_is_one():
+def test_the_listen_address_is_advertised_unless_it_is_a_wildcard():
     assert told(TWO, listen="198.51.100.7:5000").advertise == "198.51.100.7:5000"
 
 
@@ -53,12 +53,12 @@ def test_interfaces_may_be_named():
     assert chosen.data_path == "198.51.100.7"
 
 
-def test_a_given_address_needs_not_be_the_machines():
+def test_an_explicit_address_need_not_belong_to_the_host():
     assert told(TWO, advertise="203.0.113.9:99").advertise == "203.0.113.9:99"
     assert told([LOOP], advertise="2001:db8::9").advertise == "[2001:db8::9]:2377"
 
 
-def test_who_joins_may_leave_it_to_the_manager():
+def test_a_joining_node_may_let_the_manager_determine_its_address():
     assert told(TWO, autodetect=False).advertise == ""
 
 
@@ -76,7 +76,7 @@ def test_who_joins_may_leave_it_to_the_manager():
         (ONE, {"data_path": "::"}, addresses.BAD_DATA_PATH_MESSAGE),
     ],
 )
-def test_what_is_refused(interfaces, options, text):
+def test_invalid_addresses_are_refused(interfaces, options, text):
     with pytest.raises(InvalidArgument) as refused:
         told(interfaces, **options)
     assert text in refused.value.message

@@ -13,7 +13,7 @@ def cluster():
     return replace(make_cluster(SwarmSpec(), parse_network_options((), 0, 0)), version=7)
 
 
-def test_nothing_is_made_anew_unasked():
+def test_nothing_is_rotated_unless_requested():
     old = cluster()
     labelled = replace(old.spec, Labels={"a": "b"})
     assert update_cluster(old, 7, labelled, SecretRotations()) == replace(old, spec=labelled)
@@ -40,7 +40,7 @@ def test_the_unlock_key_follows_the_lock():
     assert update_cluster(new, 7, old.spec, SecretRotations(unlock_key=True)).unlock_key == ""
 
 
-def test_another_root_is_begun():
+def test_a_root_ca_rotation_is_started():
     old = cluster()
     forced = replace(old.spec, CAConfig=replace(old.spec.CAConfig, ForceRotate=1))
     new = update_cluster(old, 7, forced, SecretRotations())
@@ -48,7 +48,7 @@ def test_another_root_is_begun():
     assert new.ca_certificate == old.ca_certificate
 
 
-def test_a_root_for_which_nobody_can_sign_is_refused():
+def test_a_root_ca_without_a_signer_is_refused():
     old = cluster()
     keyless = replace(old.spec.CAConfig, SigningCACert=cluster().ca_certificate)
     with pytest.raises(InvalidArgument, match="reachable external CA"):

@@ -20,13 +20,13 @@ def files(tmp_path):
     return NodeFiles(tmp_path / "data", tmp_path / "run")
 
 
-def test_a_node_of_no_swarm_has_nothing(files):
+def test_a_node_outside_a_swarm_has_no_stored_state(files):
     assert files.load_state() is None
     assert files.load_keyring() is None
     assert not files.is_locked
 
 
-def test_what_is_saved_is_loaded(files):
+def test_saved_state_round_trips(files):
     files.save_state(STATE)
     files.save_keyring(KEYRING)
     assert files.load_state() == STATE
@@ -46,7 +46,7 @@ def test_a_locked_keyring_needs_its_key_and_shows_nothing(files):
     assert files.load_keyring(key).key == "PRIVATE"
 
 
-def test_damage_is_said(files):
+def test_corruption_is_reported(files):
     files.save_state(STATE)
     (files.folder / "state.json").write_bytes(b"{")
     with pytest.raises(DataLoss, match="is damaged"):

@@ -6,7 +6,7 @@ from sampan.swarm.node.node import merge_forced_settings
 from sampan.wire.swarm_views import InitRequest
 
 
-def test_given_settings_count_and_the_lock_and_the_root_stay():
+def test_given_settings_apply_and_autolock_and_the_root_ca_are_retained():
     stored = {
         "EncryptionConfig": {"AutoLockManagers": True},
         "CAConfig": {"ForceRotate": 3, "NodeCertExpiry": 90},

@@ -20,5 +20,5 @@ def roots(*names):
         (roots("a", "b"), roots("b", "a"), False),
     ],
 )
-def test_a_root_less(before, after, expected):
+def test_a_removed_root_ca_is_detected(before, after, expected):
     assert has_lost_root(before, after) is expected

@@ -15,7 +15,7 @@ MONTH_NS = 30 * 86400 * NANOS
 
 
 @pytest.mark.parametrize("step_ns", [-20 * NANOS, -MONTH_NS, MONTH_NS])
-async def test_a_crashing_task_is_restarted_at_its_pace(swarm, step_ns):
+async def test_a_crashing_task_keeps_its_restart_delay(swarm, step_ns):
     await swarm.keep_history(-1)
     swarm.behave(runs_for_s=1, ends=TaskState.FAILED)
     web = await swarm.create(1)
@@ -30,7 +30,7 @@ async def test_a_crashing_task_is_restarted_at_its_pace(swarm, step_ns):
     )
 
 
-async def test_an_update_retires_the_tasks_of_a_clock_that_was_ahead(swarm):
+async def test_an_update_replaces_future_dated_tasks(swarm):
     swarm.clock.ahead_ns = MONTH_NS
     web = await swarm.start(1, replicas=2)
     swarm.clock.ahead_ns = 0
@@ -51,7 +51,7 @@ async def test_a_schedule_follows_the_corrected_clock(swarm, lasts_s):
     assert web.record.job.last_execution_ns <= swarm.clock.now_ns()
 
 
-async def test_tasks_of_a_node_that_was_lost_in_the_future_are_given_up_after_a_day(swarm):
+async def test_tasks_of_a_node_with_a_future_dated_loss_are_orphaned_after_a_day(swarm):
     web = await swarm.start(1)
     swarm.clock.ahead_ns = MONTH_NS
     await swarm.node_state(swarm.nodes[0], NodeState.DOWN)
@@ -63,7 +63,7 @@ async def test_tasks_of_a_node_that_was_lost_in_the_future_are_given_up_after_a_
     assert not web.tasks(TaskState.RUNNING)
 
 
-def test_scaling_doubts_its_times_in_the_future():
+def test_autoscaling_distrusts_future_timestamps():
     scaling = Scaling(least=1, most=9, cpu=50, calm_ns=60 * NANOS)
     ahead = ScalingStatus(changed_ns=START_NS + MONTH_NS, low_since_ns=START_NS + MONTH_NS)
     assert decide_replicas(scaling, 2, {CPU: [100, 100]}, ahead, START_NS)[0] == 4

@@ -20,7 +20,7 @@ async def test_one_task_on_each_node_also_on_those_that_join_and_none_on_a_remov
     await until(lambda: len(web.tasks()) == 2)
 
 
-async def test_rules_bind_it_and_follow_labels(swarm):
+async def test_placement_constraints_apply_and_follow_node_labels(swarm):
     here = await swarm.add_nodes(2, zone="a")
     [there] = await swarm.add_nodes(1, zone="b")
     rules = {"Constraints": ["node.labels.zone == a"]}
@@ -45,7 +45,7 @@ async def test_a_node_that_was_drained_or_down_gets_a_new_task(swarm, availabili
     await web.until_running(2)
 
 
-async def test_a_failed_one_is_restarted_on_its_own_node(swarm):
+async def test_a_failed_task_is_restarted_on_the_same_node(swarm):
     web = await swarm.start(nodes=2, running=2, Mode=GLOBAL)
     first = web.tasks()[0]
     swarm.agents.behave = lambda task: Behaviour(runs_for_s=0 if task.id == first.id else None)
@@ -55,7 +55,7 @@ async def test_a_failed_one_is_restarted_on_its_own_node(swarm):
     assert set(web.loads) == set(swarm.nodes)
 
 
-async def test_a_node_without_room_says_so(swarm):
+async def test_insufficient_resources_on_a_node_are_reported(swarm):
     asked = {"Reservations": {"MemoryBytes": 1 << 40}}
     web = await swarm.create(nodes=1, Mode=GLOBAL, Resources=asked)
     await sleep(1)

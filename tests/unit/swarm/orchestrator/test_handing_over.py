@@ -26,7 +26,7 @@ async def test_a_task_runs_on_its_drained_node_until_the_next_has_its_data(swarm
     await until(lambda: list(web.loads) == others)
 
 
-async def test_the_next_one_waits_however_long_the_old_one_takes_to_stop(swarm):
+async def test_the_new_task_waits_however_long_the_old_task_takes_to_stop(swarm):
     web, first, _ = await begin(swarm)
     swarm.behave(stops_s=300)
     await swarm.change_node(first.node_id, Availability="drain")
@@ -63,7 +63,7 @@ async def test_a_task_waits_for_the_node_that_has_its_volume(swarm):
     await until(lambda: web.loads == {first.node_id: 1})
 
 
-async def test_force_goes_on_with_the_newest_copy(swarm):
+async def test_force_continues_with_the_newest_copy(swarm):
     web, first, others = await begin(swarm, nodes=4, move="force")
     await swarm.node_state(first.node_id, NodeState.DOWN)
     await sleep(30)

@@ -10,7 +10,7 @@ COMPLETE = TaskState.COMPLETE
 FAILED = TaskState.FAILED
 
 
-async def test_a_replicated_job_runs_so_many_at_a_time_until_all_have_completed(swarm):
+async def test_a_replicated_job_runs_max_concurrent_tasks_until_all_have_completed(swarm):
     swarm.behave(runs_for_s=2, ends=COMPLETE)
     web = await swarm.create(nodes=2, Mode=job(2, 5))
     most = 0
@@ -30,7 +30,7 @@ async def test_a_failure_is_tried_again_in_its_slot_up_to_the_limit(swarm):
     assert counts == {(1, FAILED): 3, (2, COMPLETE): 1, (3, COMPLETE): 1}
 
 
-async def test_a_new_iteration_starts_anew_and_removes_the_old(swarm):
+async def test_a_new_iteration_starts_from_scratch_and_removes_the_old_tasks(swarm):
     swarm.behave(runs_for_s=2, ends=COMPLETE)
     web = await swarm.create(nodes=2, Mode=job(3, 3))
     await until(lambda: len(web.tasks(COMPLETE)) == 3)

@@ -12,7 +12,9 @@ SSD = {"Constraints": ["node.labels.disk==ssd"]}
     ("limit", "attempts", "kept"),
     [(None, 0, [5]), (2, 0, [2]), (-1, 0, range(16, 60)), (1, 8, [9])],
 )
-async def test_a_slot_keeps_five_tasks_or_as_told_or_as_attempts_need(swarm, limit, attempts, kept):
+async def test_a_slot_keeps_five_tasks_or_the_configured_limit_or_enough_for_max_attempts(
+    swarm, limit, attempts, kept
+):
     await swarm.keep_history(limit)
     swarm.behave(runs_for_s=1)
     web = await swarm.create(nodes=1, RestartPolicy={"Delay": NANOS, "MaxAttempts": attempts})
@@ -41,7 +43,7 @@ async def test_tasks_on_a_node_that_is_down_for_a_day_are_orphaned(swarm):
     await until(lambda: not web.tasks())
 
 
-async def test_tasks_that_a_lost_node_may_still_run_stay_until_then(swarm):
+async def test_tasks_that_a_lost_node_may_still_run_are_retained_until_orphaned(swarm):
     web = await swarm.start(nodes=1)
     await swarm.node_state(swarm.nodes[0], NodeState.DOWN)
     await web.remove()
@@ -51,7 +53,7 @@ async def test_tasks_that_a_lost_node_may_still_run_stay_until_then(swarm):
     await until(lambda: not web.tasks())
 
 
-async def test_the_enforcer_sends_tasks_away_from_a_node_that_lost_its_label(swarm):
+async def test_the_enforcer_evicts_tasks_from_a_node_that_lost_its_label(swarm):
     first, other = await swarm.add_nodes(2, disk="ssd")
     web = await swarm.start(replicas=2, Placement=SSD)
     await swarm.change_node(first, Labels={"disk": "hdd"})
@@ -61,7 +63,7 @@ async def test_the_enforcer_sends_tasks_away_from_a_node_that_lost_its_label(swa
     assert rejected.status.err == "assigned node no longer meets constraints"
 
 
-async def test_a_task_that_no_node_took_goes_with_its_version(swarm):
+async def test_an_unassigned_task_is_removed_with_its_spec_version(swarm):
     web = await swarm.create(nodes=1, Placement=SSD)
     await until(lambda: web.tasks(TaskState.PENDING))
     await web.update(Placement=None)

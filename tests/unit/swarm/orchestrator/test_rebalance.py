@@ -23,7 +23,7 @@ async def lose_and_regain_a_node(swarm):
     await sleep(1)
 
 
-async def test_a_node_that_is_back_gets_its_share_at_the_stated_pace(swarm):
+async def test_a_recovered_node_gets_its_share_at_the_configured_rate(swarm):
     web = await swarm.start(nodes=3, replicas=6, Labels={"org.sampan.rebalance": "5m"})
     await lose_and_regain_a_node(swarm)
     await sleep(4 * 60)
@@ -40,7 +40,7 @@ async def test_a_node_that_is_back_gets_its_share_at_the_stated_pace(swarm):
     assert web.running == settled
 
 
-async def test_all_at_once_by_hand(swarm):
+async def test_a_manual_rebalance_moves_all_tasks_at_once(swarm):
     web = await swarm.start(nodes=3, replicas=6)
     await lose_and_regain_a_node(swarm)
     first, two = map(plan_move, list_moves(swarm, web))
@@ -49,7 +49,7 @@ async def test_all_at_once_by_hand(swarm):
     assert (spread(web), web.status) == ([2, 2, 2], "completed")
 
 
-async def test_a_move_that_fails_brings_no_older_spec_back(swarm):
+async def test_a_failed_move_does_not_roll_back_to_an_older_spec(swarm):
     web = await swarm.start(nodes=2, replicas=4, UpdateConfig={"FailureAction": "rollback"})
     await web.roll(image="second")
     await lose_and_regain_a_node(swarm)
@@ -60,7 +60,7 @@ async def test_a_move_that_fails_brings_no_older_spec_back(swarm):
     assert (web.status, web.images) == ("paused", {"second": 4})
 
 
-async def test_preferences_come_before_single_nodes_and_a_node_without_room_gets_nothing(swarm):
+async def test_preferences_outrank_per_node_spread_and_a_full_node_gets_no_tasks(swarm):
     await swarm.add_nodes(3, rack="a")
     over = {"Spread": {"SpreadDescriptor": "node.labels.rack"}}
     web = await swarm.start(replicas=6, Placement={"Preferences": [over]})

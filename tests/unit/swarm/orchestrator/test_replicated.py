@@ -12,22 +12,22 @@ def split(count, *places):
     return [sorted(slot[0].slot for slot in part) for part in split_surplus(slots, count)]
 
 
-def test_the_surplus_leaves_an_even_spread():
+def test_scaling_down_leaves_an_even_spread():
     assert split(3, *((node, TaskState.RUNNING) for node in "aaabc")) == [[1, 4, 5], [2, 3]]
 
 
-def test_what_does_not_run_goes_first_and_before_it_what_has_no_node():
+def test_scaling_down_removes_unassigned_then_non_running_tasks_first():
     running = [(node, TaskState.RUNNING) for node in "ab"]
     places = ("", TaskState.PENDING), ("a", TaskState.STARTING), *running
     assert [split(count, *places)[1] for count in (3, 2)] == [[1], [1, 2]]
 
 
-def test_the_lowest_numbers_are_taken():
+def test_the_lowest_free_slot_numbers_are_used():
     assert list(list_free_slots({1: 0, 3: 0}, 3)) == [2, 4, 5]
     assert list(list_free_slots({}, -1)) == []
 
 
-async def test_scaling_up_in_a_moment_and_down_and_to_nothing(swarm):
+async def test_scaling_up_quickly_then_down_and_to_zero(swarm):
     web = await swarm.start(nodes=3)
     took = await web.scale(50)
     assert sorted(web.loads.values()) == [16, 17, 17]
@@ -38,7 +38,7 @@ async def test_scaling_up_in_a_moment_and_down_and_to_nothing(swarm):
     await until(lambda: not web.tasks())
 
 
-async def test_a_slot_taken_again_waits_until_its_old_task_is_down(swarm):
+async def test_a_reused_slot_waits_until_its_old_task_is_down(swarm):
     swarm.behave(stops_s=8)
     web = await swarm.start(nodes=1, replicas=2)
     await web.update(replicas=1)
@@ -47,7 +47,7 @@ async def test_a_slot_taken_again_waits_until_its_old_task_is_down(swarm):
     assert {task.slot for task in web.running} == {1, 2}
 
 
-async def test_a_slot_at_rest_counts_as_a_replica(swarm):
+async def test_a_slot_with_a_completed_task_counts_as_a_replica(swarm):
     swarm.behave(runs_for_s=1, ends=TaskState.COMPLETE)
     web = await swarm.create(nodes=1, replicas=2, RestartPolicy={"Condition": "on-failure"})
     await sleep(10)
@@ -56,7 +56,7 @@ async def test_a_slot_at_rest_counts_as_a_replica(swarm):
     assert [task.status.state for task in web.tasks()] == [TaskState.COMPLETE] * 2
 
 
-async def test_a_removed_service_takes_its_tasks_along_once_they_are_down(swarm):
+async def test_tasks_of_a_removed_service_are_deleted_once_they_are_down(swarm):
     web = await swarm.start(nodes=2, replicas=3)
     await web.remove()
     await sleep(0.2)

@@ -28,7 +28,7 @@ def failed(created_ns, spec_version=1, **policy):
         ("none", TaskState.FAILED, False),
     ],
 )
-def test_the_condition_decides(condition, state, restarts):
+def test_the_restart_condition_is_honored(condition, state, restarts):
     ended = task(state=state, RestartPolicy={"Condition": condition})
     assert may_restart(ended, [ended], 0) is restarts
 
@@ -79,7 +79,7 @@ async def test_rejected_tasks_follow_each_other_at_the_delay_of_the_policy(swarm
     assert all(6.9 < gap / NANOS < 7.6 for gap in gaps)
 
 
-async def test_attempts_end_even_if_the_leader_changes(swarm):
+async def test_max_attempts_is_enforced_across_a_leader_change(swarm):
     swarm.behave(runs_for_s=1)
     web = await swarm.create(nodes=2, RestartPolicy={"Delay": NANOS, "MaxAttempts": 7})
     await sleep(8)
@@ -88,7 +88,7 @@ async def test_attempts_end_even_if_the_leader_changes(swarm):
     assert [task.status.state for task in web.tasks()] == [TaskState.FAILED] * 8
 
 
-async def test_a_drained_node_is_left_without_delay_and_gets_nothing(swarm):
+async def test_tasks_leave_a_drained_node_without_delay_and_it_gets_no_new_tasks(swarm):
     web = await swarm.start(nodes=2, replicas=4)
     await swarm.change_node(swarm.nodes[0], Availability="drain")
     assert await until(lambda: web.loads == {swarm.nodes[1]: 4}) < 2
@@ -97,7 +97,7 @@ async def test_a_drained_node_is_left_without_delay_and_gets_nothing(swarm):
     assert web.loads == {swarm.nodes[1]: 4}
 
 
-async def test_a_paused_node_keeps_what_it_has_and_gets_no_more(swarm):
+async def test_a_paused_node_keeps_its_tasks_and_gets_no_new_tasks(swarm):
     web = await swarm.start(nodes=2, replicas=2)
     await swarm.change_node(swarm.nodes[0], Availability="pause")
     await web.scale(5)
@@ -121,7 +121,7 @@ async def test_tasks_of_a_removed_node_are_orphaned_and_replaced(swarm):
     assert orphan.status.message == "Task belonged to a node that has been deleted"
 
 
-async def test_a_completed_task_that_an_update_keeps_is_no_lack():
+async def test_a_completed_task_that_an_update_keeps_is_not_a_missing_replica():
     done = task(state=TaskState.COMPLETE, desired=TaskState.SHUTDOWN, image="app:1", spec_version=1)
     service = Service(id=done.service_id, spec=spec(image="app:1"), spec_version=2)
     store = await make_store(service, done)

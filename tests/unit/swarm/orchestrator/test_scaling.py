@@ -43,11 +43,11 @@ LABELS = {
         (4, [0] * 4, 2),
     ],
 )
-def test_how_many_a_load_needs(count, loads, wanted):
+def test_the_replica_count_for_a_load(count, loads, wanted):
     assert compute_replicas(WISH, count, {CPU: loads})[0] == wanted
 
 
-def test_of_two_aims_the_one_that_needs_more_counts_and_is_told():
+def test_the_target_that_needs_more_replicas_wins_and_is_reported():
     wish = Scaling(least=1, most=10, cpu=50, calm_ns=60 * NANOS, requests=20)
     busy = {CPU: [60, 60], REQUESTS: [30, 50]}
     count, status = decide_replicas(wish, 2, busy, ScalingStatus(), 40 * NANOS)
@@ -73,14 +73,14 @@ def list_changes(count, seconds, measure):
     return changes
 
 
-def test_more_at_once_fewer_after_the_calm_time():
+def test_scaling_up_is_immediate_and_scaling_down_waits_for_the_cooldown():
     changes = list_changes(
         2, 1200, lambda second, count: (400 if 60 <= second < 300 else 80) // count
     )
     assert changes == [(60, 4), (90, 8), (600, 2)]
 
 
-def test_a_load_that_goes_up_and_down_moves_little():
+def test_a_fluctuating_load_causes_little_scaling():
     random = Random(3)
     changes = list_changes(4, 7200, lambda *_: random.randrange(25, 75))
     assert len(changes) <= 24
@@ -92,7 +92,7 @@ async def report_load(swarm, tasks, cpu):
         await change(swarm.store, task, status=replace(task.status, cpu=cpu))
 
 
-async def test_it_follows_the_load_and_survives_its_leader(swarm):
+async def test_autoscaling_follows_the_load_and_survives_a_leader_change(swarm):
     web = await swarm.start(nodes=2, running=2, Labels=LABELS)
     assert all(task.metered for task in web.running)
     await sleep(40)
@@ -109,14 +109,14 @@ async def test_it_follows_the_load_and_survives_its_leader(swarm):
     assert (len(web.running), web.status) == (2, "")
 
 
-def test_what_clients_send_back_does_not_count():
+def test_a_replica_count_sent_back_by_a_client_is_ignored():
     old = with_replicas(spec(Labels=LABELS), 5)
     assert get_replicas(keep_scaled_replicas(spec(replicas=2, Labels=LABELS), old)) == 5
     assert get_replicas(keep_scaled_replicas(spec(replicas=9, Labels=LABELS), None)) == 6
     assert get_replicas(keep_scaled_replicas(spec(replicas=9), old)) == 9
 
 
-def test_updates_say_that_the_number_stays():
+def test_an_update_warns_that_the_replica_count_is_unchanged():
     manager = Manager()
     manager.service(Labels=LABELS)
     answer = manager.update(Mode={"Replicated": {"Replicas": 9}}, Labels=LABELS)
@@ -125,7 +125,7 @@ def test_updates_say_that_the_number_stays():
     assert manager.control.services.inspect("web").Load == "not yet measured for all tasks"
 
 
-async def test_reports_of_loads_cost_one_look_each_and_no_more_later(swarm):
+async def test_each_load_report_triggers_one_evaluation_and_none_later(swarm):
     web = await swarm.start(nodes=1, replicas=2, Labels=LABELS)
     for number in range(60):  # not at the same moment of each period
         await report_load(swarm, web.running[:1], 45 + number % 2 * 10)
@@ -137,6 +137,6 @@ async def test_reports_of_loads_cost_one_look_each_and_no_more_later(swarm):
 
 
 @pytest.mark.parametrize(("limited", "unit"), [(False, "one CPU"), (True, "the CPU limit")])
-def test_a_load_says_what_it_is_a_share_of(limited, unit):
+def test_a_load_percentage_states_its_base(limited, unit):
     wish = Scaling(least=1, most=2, cpu=70, calm_ns=0, has_cpu_limit=limited)
     assert describe_load(wish, CPU, [40, 46]) == f"43% of {unit} per task, target 70"

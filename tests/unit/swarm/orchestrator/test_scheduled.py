@@ -35,7 +35,7 @@ def attempts(web):
 
 
 @pytest.mark.parametrize(("limit", "first_kept"), [(None, 5), (-1, 1)])
-async def test_it_runs_each_time_and_keeps_a_history(swarm, limit, first_kept):
+async def test_a_scheduled_job_runs_each_time_and_keeps_a_history(swarm, limit, first_kept):
     await swarm.keep_history(limit)
     web = await begin(swarm, nodes=2)
     await sleep(HOUR_S - 10)
@@ -46,7 +46,7 @@ async def test_it_runs_each_time_and_keeps_a_history(swarm, limit, first_kept):
     assert [t.job_iteration for t in web.tasks(TaskState.COMPLETE)] == [*range(first_kept, 10)]
 
 
-async def test_what_was_due_without_a_leader_runs_once(swarm):
+async def test_a_run_missed_without_a_leader_runs_once(swarm):
     web = await begin(swarm)
     swarm.end_leader()
     await sleep(3.5 * HOUR_S)
@@ -65,7 +65,7 @@ async def test_what_was_due_without_a_leader_runs_once(swarm):
         ("replace", ["shutdown", "shutdown", "shutdown", "running"]),  # at each full hour
     ],
 )
-async def test_a_run_that_still_goes_on(swarm, overlap, states):
+async def test_a_run_is_due_while_the_previous_run_is_in_progress(swarm, overlap, states):
     web = await begin(swarm, lasts_s=1.5 * HOUR_S, overlap=overlap)
     await sleep(4.75 * HOUR_S)
     assert [task.status.state.api_name for task in web.tasks()] == states
@@ -73,7 +73,7 @@ async def test_a_run_that_still_goes_on(swarm, overlap, states):
     assert (status.iteration, bool(status.skipped_ns)) == (len(states), overlap == "skip")
 
 
-def test_updates_wait_for_their_time_unless_they_are_forced():
+def test_updates_wait_for_the_next_scheduled_run_unless_forced():
     first = start_job(old := scheduled(), 5)
     assert (first.last_execution_ns, first.considered_ns) == (0, 5)
     assert update_job(first, old, scheduled(image="other"), 9) == first
@@ -81,7 +81,7 @@ def test_updates_wait_for_their_time_unless_they_are_forced():
     assert update_job(first, old, scheduled(ForceUpdate=1), 9).iteration == 1
 
 
-async def test_attempts_are_counted_beside_the_history_of_earlier_runs(swarm):
+async def test_attempts_are_counted_separately_from_the_history_of_earlier_runs(swarm):
     restart = {"Condition": "on-failure", "MaxAttempts": 2, "Delay": 1}
     web = await begin(swarm, RestartPolicy=restart)
     await sleep(5.5 * HOUR_S)

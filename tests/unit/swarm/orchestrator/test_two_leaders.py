@@ -34,7 +34,7 @@ async def test_a_job_runs_once(swarm, mode):
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
 @pytest.mark.parametrize("wanted", [{"replicas": 5}, {"Mode": GLOBAL}])
-async def test_a_service_has_one_task_in_each_place(swarm, wanted, order):
+async def test_a_service_has_one_task_in_each_slot(swarm, wanted, order):
     async with two_leaders(swarm):
         web = await swarm.start(nodes=5, running=5, **wanted)
         assert set(places(web).values()) == {1}

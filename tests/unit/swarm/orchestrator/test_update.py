@@ -35,7 +35,9 @@ async def count_while_updating(web, count=lambda web: len(web.running)):
 
 
 @pytest.mark.parametrize(("parallelism", "fewest"), [(1, 3), (2, 2), (0, 0)])
-async def test_so_many_slots_at_a_time_stop_first_and_its_messages(swarm, parallelism, fewest):
+async def test_stop_first_honors_parallelism_and_reports_status_messages(
+    swarm, parallelism, fewest
+):
     web = await begin(swarm, Parallelism=parallelism)
     await web.until_status("updating")
     assert web.record.update_status.message == "update in progress"
@@ -90,13 +92,13 @@ async def test_the_failure_ratio_must_be_exceeded(swarm, ratio, status):
     await web.until_status(status)
 
 
-async def test_continue_goes_on_whatever_fails(swarm):
+async def test_failure_action_continue_ignores_all_failures(swarm):
     web = await begin(swarm, new=Behaviour(rejected=True), FailureAction="continue")
     await web.until_status("completed")
     assert not web.running
 
 
-async def test_rollback_goes_back_to_the_previous_spec(swarm):
+async def test_rollback_restores_the_previous_spec(swarm):
     web = await begin(swarm, new=Behaviour(rejected=True), FailureAction="rollback")
     old = web.record.previous_spec, web.record.previous_spec_version
     await web.until_status("rollback_started")
@@ -133,7 +135,7 @@ async def test_a_new_leader_finishes_the_update(swarm):
     assert web.images == {"new": 4}
 
 
-async def test_force_replaces_all_and_scaling_or_met_constraints_none(swarm):
+async def test_force_replaces_all_tasks_but_scaling_or_met_constraints_replace_none(swarm):
     await swarm.add_nodes(2, zone="a")
     web = await swarm.start(replicas=2)
     first = {task.id for task in web.running}
@@ -160,7 +162,7 @@ async def test_the_new_task_waits_a_minute_at_most_for_the_old_one():
         assert 59 < await until(lambda: web.images["new"], 100) < 62
 
 
-async def test_a_task_that_its_policy_let_rest_is_replaced_by_an_update_too(swarm):
+async def test_an_update_also_replaces_a_task_that_its_policy_did_not_restart(swarm):
     swarm.behave(runs_for_s=1, ends=TaskState.COMPLETE)
     web = await swarm.create(nodes=1, RestartPolicy={"Condition": "none"})
     await sleep(30)
@@ -169,7 +171,7 @@ async def test_a_task_that_its_policy_let_rest_is_replaced_by_an_update_too(swar
     await web.until_running(1)
 
 
-async def test_an_update_goes_on_when_a_node_is_lost(swarm):
+async def test_an_update_continues_when_a_node_is_lost(swarm):
     web = await begin(swarm, FailureAction="continue")
     await sleep(1)
     await swarm.node_state(web.tasks()[0].node_id, NodeState.DOWN)
@@ -177,7 +179,7 @@ async def test_an_update_goes_on_when_a_node_is_lost(swarm):
     await until(lambda: web.images == {"new": 4})
 
 
-async def test_an_update_goes_on_when_a_full_store_has_room_again(swarm):
+async def test_an_update_resumes_when_a_full_store_has_space_again(swarm):
     web = await begin(swarm)
     write = swarm.store.apply
 

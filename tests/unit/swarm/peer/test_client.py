@@ -9,7 +9,7 @@ from sampan.swarm.peer.client import KnownManagers, NodeUnreachable, PeerClient
 from sampan.swarm.store.interface import NoQuorum, ObjectNameTaken, OutOfDate
 
 
-def test_the_manager_that_answered_is_asked_first():
+def test_the_manager_that_last_responded_is_tried_first():
     managers = KnownManagers(["a", "b", "c", "a"])
     assert sorted(managers.list_in_order()) == ["a", "b", "c"]
     managers.record_success("b")
@@ -18,7 +18,7 @@ def test_the_manager_that_answered_is_asked_first():
     assert sorted(managers.list_in_order()) == ["a", "b", "c"]
 
 
-def test_an_empty_list_is_no_news():
+def test_an_empty_manager_list_is_ignored():
     managers = KnownManagers(["a"])
     managers.replace([])
     assert managers.list_in_order() == ["a"]
@@ -27,7 +27,7 @@ def test_an_empty_list_is_no_news():
     assert managers.list_in_order() == ["b"]
 
 
-def test_failures_arrive_as_what_they_were():
+def test_errors_keep_their_type():
     for sent, kind in (
         (ObjectNameTaken("config", "x"), errors.AlreadyExists),
         (OutOfDate(), OutOfDate),
@@ -41,11 +41,11 @@ def test_failures_arrive_as_what_they_were():
         assert decoded.message == sent.message
 
 
-def test_what_isnt_understood_is_an_internal_failure():
+def test_an_unparsable_response_is_an_internal_error():
     assert isinstance(error_codec.decode(b"<html>"), errors.Internal)
 
 
-async def test_a_stream_that_never_begins_is_given_up():
+async def test_a_stream_that_never_starts_times_out():
     class Paused(PeerClient):
         @asynccontextmanager
         async def request(self, *_, **__):

@@ -22,7 +22,7 @@ async def read(identity, length):
     return await PeerCall(request, identity, None).read_body(str)
 
 
-def test_a_stranger_says_little():
+def test_the_body_size_of_an_unauthenticated_client_is_limited():
     assert len(asyncio.run(read(None, 1000))) == 1000
     assert len(asyncio.run(read(MEMBER, MAX_ANONYMOUS_BODY_BYTES))) == MAX_ANONYMOUS_BODY_BYTES
     with pytest.raises(InvalidArgument, match="too large"):

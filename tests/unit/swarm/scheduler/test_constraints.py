@@ -44,11 +44,11 @@ NODE = Node(
         ("node.unknown!=x", False),
     ],
 )
-def test_a_constraint_holds_or_not(text, holds):
+def test_a_constraint_is_evaluated(text, holds):
     assert is_node_allowed([text], NODE) is holds
 
 
-def test_all_must_hold():
+def test_all_constraints_must_match():
     assert is_node_allowed(["node.role==manager", "node.labels.zone==a"], NODE)
     assert not is_node_allowed(["node.role==manager", "node.labels.zone==b"], NODE)
 
@@ -65,20 +65,20 @@ def test_all_must_hold():
         ("node.id!=a==b", "key 'node.id!=a' is invalid"),
     ],
 )
-def test_the_grammar_is_swarmkits(text, message):
+def test_the_grammar_matches_swarmkit(text, message):
     with pytest.raises(InvalidArgument) as caught:
         parse([text])
     assert caught.value.message == message
 
 
-def test_platforms_go_by_either_name_of_an_architecture():
+def test_platforms_match_either_name_of_an_architecture():
     assert has_platform([], NODE)
     assert has_platform([PlatformSpec(Architecture="amd64", OS="linux")], NODE)
     assert has_platform([PlatformSpec(OS="windows"), PlatformSpec(OS="linux")], NODE)
     assert not has_platform([PlatformSpec(Architecture="arm64", OS="linux")], NODE)
 
 
-def test_what_is_spread_over():
+def test_spread_descriptors():
     assert get_label_value("node.labels.zone", NODE) == "A"
     assert get_label_value("engine.labels.disk", NODE) == "ssd"
     assert get_label_value("node.labels.none", NODE) == ""

@@ -49,7 +49,7 @@ async def test_reasons_are_counted_and_the_most_frequent_comes_first(swarm):
         ({"Mounts": [{"Type": "cluster"}]}, "cannot fulfill requested CSI volume mounts"),
     ],
 )
-async def test_each_filter_explains_itself(swarm, parts, reason):
+async def test_each_filter_reports_its_reason(swarm, parts, reason):
     for node_id in await swarm.add_nodes(2):
         await describe(swarm, node_id, plugins=(NodePlugin(type="Log", name="json-file"),))
     assert await explain(await swarm.create(**parts)) == f"no suitable node ({reason} on 2 nodes)"
@@ -87,7 +87,7 @@ async def test_replicas_on_a_node_have_a_limit(swarm):
     assert not any(task.status.err for task in web.running)
 
 
-async def test_reservations_fill_nodes_and_what_ends_makes_room(swarm):
+async def test_reservations_fill_nodes_and_exited_tasks_free_resources(swarm):
     asked = reserving(NanoCPUs=3 * NANOS, MemoryBytes=1 << 30)
     first = await swarm.start(nodes=2, replicas=4, **asked)
     second = await swarm.create(name="second", **asked)
@@ -96,7 +96,7 @@ async def test_reservations_fill_nodes_and_what_ends_makes_room(swarm):
     await second.until_running(1)
 
 
-async def test_generic_resources_are_counted_and_named_pieces_given_out(swarm):
+async def test_generic_resources_are_counted_and_named_resources_are_assigned(swarm):
     [node_id] = await swarm.add_nodes(1)
     has = [{"NamedResourceSpec": {"Kind": "gpu", "Value": name}} for name in "abc"]
     has.append({"DiscreteResourceSpec": {"Kind": "ssd", "Value": 3}})
@@ -110,7 +110,7 @@ async def test_generic_resources_are_counted_and_named_pieces_given_out(swarm):
     assert "insufficient resources on 1 node" in await explain(web)
 
 
-async def test_tasks_go_where_fewest_of_their_service_are_then_where_fewest_are(swarm):
+async def test_nodes_are_ranked_by_service_task_count_then_by_total_task_count(swarm):
     busy, *others = await swarm.add_nodes(3)
     await swarm.start(name="busy", replicas=5, Placement={"Constraints": [f"node.id=={busy}"]})
     web = await swarm.start(replicas=2)
@@ -129,7 +129,7 @@ async def test_preferences_spread_over_values_before_nodes(swarm):
     assert web.loads[east] == 5
 
 
-async def test_a_node_where_it_often_failed_comes_last(swarm):
+async def test_a_node_where_the_service_often_failed_is_ranked_last(swarm):
     bad, good = await swarm.add_nodes(2)
     swarm.agents.behave = lambda task: Behaviour(rejected=task.node_id == bad)
     web = await swarm.start(replicas=2, RestartPolicy={"Delay": NANOS // 10})
@@ -145,7 +145,7 @@ async def test_description_without_plugins_refuses_nothing(swarm):
     await swarm.start(LogDriver={"Name": "x"})
 
 
-async def test_a_placement_that_was_not_written_takes_nothing(swarm):
+async def test_an_uncommitted_placement_reserves_nothing(swarm):
     apply = swarm.store.apply
     lost = []
 

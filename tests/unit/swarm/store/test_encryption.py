@@ -15,7 +15,7 @@ from sampan.wire.swarm import SecretSpec
 SECRET = model.Secret(id="i", version=7, spec=SecretSpec(Name="n", Data="aGlkZGVu"))
 
 
-def test_only_the_key_opens_a_value():
+def test_only_the_right_key_decrypts_a_value():
     key = generate_data_key()
     sealed = ObjectCipher([key]).encrypt("/k", SECRET)
     assert b"aGlkZGVu" not in sealed
@@ -25,13 +25,13 @@ def test_only_the_key_opens_a_value():
         ObjectCipher([generate_data_key()]).decrypt("/k", "secret", sealed, 9)
 
 
-def test_a_value_is_good_for_its_own_place_only():
+def test_a_value_decrypts_only_under_its_own_store_key():
     sealer = ObjectCipher([generate_data_key()])
     with pytest.raises(UndecryptableRecord):
         sealer.decrypt("/other", "secret", sealer.encrypt("/k", SECRET), 9)
 
 
-def test_an_older_key_still_opens():
+def test_an_older_key_still_decrypts():
     old = generate_data_key()
     new = generate_data_key()
     sealed = ObjectCipher([old]).encrypt("/k", SECRET)
@@ -42,7 +42,7 @@ def test_an_older_key_still_opens():
 
 
 @pytest.mark.parametrize("damaged", [b"", b"\x01short", b"\x02" + b"x" * 60])
-def test_damage_is_found(damaged):
+def test_corruption_is_detected(damaged):
     with pytest.raises(UndecryptableRecord):
         ObjectCipher([generate_data_key()]).decrypt("/k", "secret", damaged, 1)
 

@@ -33,13 +33,13 @@ async def ask_in_two_waves():
     return quorum, callers
 
 
-async def test_a_question_serves_those_who_came_before_it_and_nobody_else():
+async def test_a_freshness_check_serves_only_readers_that_arrived_before_it():
     quorum, callers = await ask_in_two_waves()
     quorum.questions[1].set_result(8)
     assert (await asyncio.gather(*callers), len(quorum.questions)) == ([8] * 3, 2)
 
 
-async def test_who_goes_away_while_asking_leaves_nobody_an_old_answer():
+async def test_a_cancelled_freshness_check_gives_no_reader_a_stale_result():
     quorum, callers = await ask_in_two_waves()
     callers[0].cancel()
     await asyncio.sleep(0.01)

@@ -66,12 +66,12 @@ async def test_a_failed_comparison_writes_nothing():
     assert etcd.writes == 0
 
 
-async def test_silence_ends_after_a_while():
+async def test_an_unresponsive_etcd_eventually_times_out():
     with pytest.raises(EtcdUnavailable):
         await IdempotencyKeys(Etcd(lost=["request"] * 1000), "w").commit(Transaction(), 0.2)
 
 
-async def test_a_straggler_of_an_earlier_attempt_is_noticed():
+async def test_a_late_write_of_an_earlier_attempt_is_detected():
     lanes = IdempotencyKeys(etcd := Etcd(), "w")
     assert await lanes.commit(Transaction()) == TxnCommitted(2)
     etcd.values = dict.fromkeys(etcd.values, (3, "b3RoZXI="))  # what nobody waited for comes true

@@ -35,7 +35,7 @@ def test_defaults_are_not_written_but_an_empty_message_is():
     assert decode(SolveRequest, b"").Cache is None
 
 
-def test_a_request_survives():
+def test_a_request_round_trips():
     request = SolveRequest(
         Ref="r",
         definition=Definition([b"\x00\xff", b""]),
@@ -46,7 +46,7 @@ def test_a_request_survives():
     assert decode(SolveRequest, encode(request)) == request
 
 
-def test_progress_survives():
+def test_progress_round_trips():
     step = control.VertexRecord(
         "sha256:a", ["b"], "n", cached=True, started=make_timestamp(15 * 10**8)
     )
@@ -68,7 +68,7 @@ def test_names_that_are_not_utf8_survive():
     assert decode(Stat, encode(stat)) == stat
 
 
-def test_unknown_fields_of_every_wire_type_are_passed_over():
+def test_unknown_fields_of_every_wire_type_are_skipped():
     extra = b"\x50\x05" + b"\x59" + b"\0" * 8 + b"\x62\x01x" + b"\x6d" + b"\0" * 4
     assert decode(Numbers, extra + b"\x08\x07" + extra).value == 7
 

@@ -29,7 +29,7 @@ def test_names_are_read_as_people_type_them(typed, tidy):
         *("a.example:0", "a.example:65536", "a.example:1,a.example:2", f"{'a' * 64}.example"),
     ],
 )
-def test_anything_else_is_refused(text):
+def test_invalid_domains_are_refused(text):
     with pytest.raises(ValueError, match=r"\S"):
         parse_domains(text)
 
@@ -40,5 +40,5 @@ def test_services_of_a_swarm_are_refused(place):
         check_labels({DOMAIN: "a.example"}, place)
 
 
-def test_an_images_domain_never_becomes_the_containers():
+def test_a_container_never_inherits_the_domain_label_of_its_image():
     assert drop_inherited({DOMAIN: "a.example"}, {DOMAIN: "a.example"}) == {}

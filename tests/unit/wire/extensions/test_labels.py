@@ -62,14 +62,14 @@ def test_usual_spellings_give_the_same_result(key, text, right):
         ("org.sampan.schedule", "@daily", "deploy: labels:)"),
     ],
 )
-def test_a_mistake_gets_a_warning_with_the_nearest_word(key, text, advice):
+def test_a_typo_gets_a_warning_with_the_closest_match(key, text, advice):
     [warning] = check_labels({key: text}, CONTAINER)
     assert warning.startswith(f"label {key}")
     assert warning.endswith(advice)
     assert read_labels({key: text}) == {key: text}
 
 
-def test_labels_of_others_pass_in_silence():
+def test_third_party_labels_cause_no_warning():
     keys = ("com.sample.update", "org.samba.backup", "com.sampan.shop.owner", "", ".", "sampan")
     assert check_labels(dict.fromkeys(keys, "x"), CONTAINER) == []
 

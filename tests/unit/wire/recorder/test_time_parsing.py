@@ -25,11 +25,11 @@ NOW_S = time.mktime((2027, 1, 1, 10, 0, 0, 0, 0, -1))
         ("2026-12-26 20:12", "2026-12-26 20:12:00"),
     ],
 )
-def test_what_labels_take_and_why_prints_is_a_moment(text, moment):
+def test_label_durations_and_times_printed_by_why_parse_as_timestamps(text, moment):
     assert time.strftime("%F %T", time.localtime(parse_past_time_s(text, NOW_S))) == moment
 
 
-def test_the_flags_take_such_a_moment_and_say_what_fits():
+def test_time_flags_accept_these_formats_and_list_them_on_error():
     assert parse_time_flag("7 days").isdecimal()
     with pytest.raises(InvalidArgument) as refusal:
         parse_time_flag("soon")
@@ -37,6 +37,6 @@ def test_the_flags_take_such_a_moment_and_say_what_fits():
 
 
 @pytest.mark.parametrize("text", ["", "soon", "31 Nov", "3 Foo", "25:00", "1M", "on "])
-def test_other_words_are_refused(text):
+def test_invalid_timestamps_are_refused(text):
     with pytest.raises(ValueError):
         parse_past_time_s(text, NOW_S)

@@ -27,7 +27,7 @@ def test_a_filter_chooses_records():
     assert matching == fitting.split()
 
 
-def test_statuses_tell_failures_from_cancelled_builds():
+def test_statuses_distinguish_failed_from_cancelled_builds():
     assert parse_filter("status=error")(record(error=Status(Code.UNKNOWN, "no")))
     assert parse_filter("status=canceled")(record(error=Status(Code.CANCELLED, "no")))
     assert parse_filter("status=running")(HistoryRecord(Ref="a"))
@@ -41,7 +41,7 @@ def test_a_repository_is_part_of_the_address():
 @pytest.mark.parametrize(
     "text", ["status", "status>a", "duration=5s", "duration>long", "startedAt>soon", "colour=red"]
 )
-def test_filters_that_mean_nothing_are_refused(text):
+def test_invalid_filters_are_refused(text):
     with pytest.raises(Exit, match=r"^ERROR: \w+"):
         parse_filter(text)
 

@@ -16,7 +16,7 @@ def summary(service, needs=""):
     return {"Id": service, "Names": [f"/p-{service}-1"], "State": "running", "Labels": marks}
 
 
-def test_restart_goes_on_when_what_restarts_with_it_is_healthy_again(engine, sampan):
+def test_restart_continues_once_restarted_dependencies_are_healthy(engine, sampan):
     containers = [summary("db"), summary("web", "db:service_healthy:true")]
     engine.on("GET", "/containers/json", containers)
     for name in ("db", "web"):
@@ -47,14 +47,14 @@ def test_columns_are_three_blanks_apart(engine, sampan):
     assert sampan("compose", "ls").out.splitlines()[1].startswith("x" * 20 + "   running(1)")
 
 
-def test_a_terminal_that_is_asked_for_and_not_there(sampan, write):
+def test_a_requested_terminal_is_unavailable(sampan, write):
     write("compose.yaml", "services: {web: {image: busybox}}\n")
     for flag in ("--tty", "--no-TTY=false"):
         assert sampan.refusal(f"compose run {flag} web") == "the input device is not a TTY\n"
     assert sampan.refusal("compose run -t -T web") == "--tty and --no-TTY can't be used together\n"
 
 
-def test_pulls_are_told_as_docker_compose_tells_them(engine, sampan, write):
+def test_pull_progress_matches_docker_compose(engine, sampan, write):
     write("compose.yaml", "services: {web: {image: busybox}}\n")
     engine.on("POST", "/images/create", b'{"status":"Pulling from library/busybox","id":"latest"}')
     told = sampan("compose pull").err

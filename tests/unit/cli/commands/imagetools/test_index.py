@@ -43,17 +43,17 @@ def test_images_become_one_index():
     assert [number for _, number in combined.parts] == [0, 1]
 
 
-def test_images_of_dockers_family_have_a_list_of_it():
+def test_docker_manifests_get_a_docker_manifest_list():
     assert combine([image("amd64", DOCKER_MANIFEST)]).entry["mediaType"] == DOCKER_INDEX
 
 
-def test_a_lone_index_stays_as_it_is():
+def test_a_single_index_is_unchanged():
     source = index(AMD, ARM)
     assert combine([source]).data == source.data
     assert combine([AMD], prefer_index=False).data == AMD.data
 
 
-def test_an_image_that_is_there_twice_is_listed_once():
+def test_a_duplicate_image_is_listed_once():
     assert platforms(combine([index(AMD, ARM), ARM])) == ["amd64", "arm64"]
 
 
@@ -67,7 +67,7 @@ def test_attestations_stay_with_their_platform():
         combine([source], platforms=["linux/s390x"])
 
 
-def test_annotations_find_their_place():
+def test_annotations_are_applied_at_the_requested_level():
     texts = ["index:a=1", "manifest-descriptor[linux/arm64]:b=2", "manifest-descriptor:c=x=y"]
     index = json.loads(combine([AMD, ARM], [parse_annotation(text) for text in texts]).data)
     assert index["annotations"] == {"a": "1"}

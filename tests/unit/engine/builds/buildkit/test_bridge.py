@@ -35,7 +35,7 @@ def run(monkeypatch):
     return lambda *given: asyncio.run(main(*given))
 
 
-def test_a_frontend_stays_in_the_cache_space_of_its_build(run):
+def test_a_frontend_is_confined_to_the_cache_namespace_of_its_build(run):
     def place(client):
         client.cache_namespace = "alice"
         return client

@@ -24,6 +24,6 @@ def test_many_reasons_are_counted():
     assert format_cache_miss(many).endswith("file 4 added, and 3 more")
 
 
-def test_rules_have_pages():
+def test_rules_have_documentation_pages():
     assert make_rule_url("JSONArgsRecommended").endswith("/json-args-recommended/")
     assert make_rule_url("FromAsCasing").endswith("/from-as-casing/")

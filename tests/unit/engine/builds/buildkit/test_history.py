@@ -33,7 +33,7 @@ async def listed(history, **how):
     return [(event.type, event.record.Ref) async for event in history.listen(**how)]
 
 
-async def test_a_build_and_its_log_are_found_again(history):
+async def test_a_build_and_its_log_are_stored(history):
     await build(history, "a", error=Status(Code.UNKNOWN, "broken"))
     [event] = [event async for event in history.listen(reference="a")]
     record = event.record
@@ -56,7 +56,7 @@ async def test_running_builds_come_first(history):
     assert await listed(history, active=True) == [running]
 
 
-async def test_old_records_go_unless_they_are_pinned(history, monkeypatch):
+async def test_old_records_are_deleted_unless_pinned(history, monkeypatch):
     monkeypatch.setattr(module, "MAX_RECORDS", 2)
     await build(history, "pinned")
     await history.pin("pinned", pinned=True)

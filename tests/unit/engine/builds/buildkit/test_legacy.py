@@ -45,7 +45,7 @@ def test_outputs_are_exporters():
         make_solve_request({**REMOTE, "outputs": ["{"]})
 
 
-def test_where_the_context_is():
+def test_context_location():
     posted = {"version": ["2"], "remote": ["upload-request"], "buildid": ["b1"]}
     assert make_solve_request(posted).FrontendAttrs["context"] == f"{POSTED_URL}b1"
     url = {"version": ["2"], "remote": ["https://host/repo.git"]}

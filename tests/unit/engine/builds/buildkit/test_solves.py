@@ -12,7 +12,7 @@ from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.control import SolveRequest
 
 
-async def test_sources_that_are_being_fetched_go_away_with_the_build(tmp_path):
+async def test_sources_being_fetched_are_cleaned_up_with_the_build(tmp_path):
     held = []
     begun = asyncio.Event()
 

@@ -80,7 +80,7 @@ def test_pulls_and_warnings():
     ]
 
 
-async def test_a_log_is_read_from_its_start_by_everybody():
+async def test_every_watcher_reads_a_log_from_its_start():
     async def collect():
         return [update async for update in log.watch()]
 
@@ -110,7 +110,7 @@ async def test_writers_wait_for_a_slow_watcher_and_nothing_of_it_is_lost():
     assert seen >= 64 << 10
 
 
-async def test_without_a_watcher_the_oldest_output_goes():
+async def test_without_a_watcher_the_oldest_output_is_dropped():
     log = StatusLog()
     vertex = Vertices(log, "r").start_vertex("a")
     for number in range(200):
@@ -122,7 +122,7 @@ async def test_without_a_watcher_the_oldest_output_goes():
     assert 10 < len(kept) < 100
 
 
-async def test_a_watcher_that_has_stalled_holds_no_program_up(monkeypatch):
+async def test_a_stalled_watcher_blocks_no_process(monkeypatch):
     monkeypatch.setattr(backpressure, "STALL_TIMEOUT_S", 0)
     log = StatusLog()
     vertex = Vertices(log, "r").start_vertex("a")

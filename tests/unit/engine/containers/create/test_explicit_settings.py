@@ -27,17 +27,17 @@ def merge(own, image=IMAGE):
     return merge_config(CreateRequest(**msgspec.structs.asdict(own)), image, hostname="")
 
 
-def test_a_copy_of_inspect_loses_what_the_image_gave():
+def test_image_defaults_are_removed_from_a_config_copied_from_inspect():
     own = ContainerConfig(Env=["A=1"], Labels={"a": "b"}, Healthcheck=HealthConfig(Retries=9))
     assert extract_explicit_settings(merge(own), IMAGE) == own
 
 
-def test_settings_that_a_creator_repeats_are_its_own():
+def test_image_settings_that_a_client_repeats_count_as_explicit():
     own = ContainerConfig(Env=["VERSION=1"], Cmd=["run-1"], Labels={"org.sampan.trash": "false"})
     assert extract_explicit_settings(own, IMAGE) == own
 
 
-def test_the_same_program_runs_after_a_subtraction():
+def test_the_same_command_runs_after_image_defaults_are_removed():
     words = (None, [], [""], ["a"], ["b"])
     for entrypoint, command, *inherited in itertools.product(words, words, words[::3], words[::4]):
         image = ImageRunConfig(Entrypoint=inherited[0], Cmd=inherited[1] or ["c"])

@@ -22,7 +22,7 @@ def binds(tmp_path):
     )
 
 
-def test_who_asks_for_dockers_socket_gets_this_engines(binds, tmp_path, monkeypatch):
+def test_a_bind_of_the_docker_socket_maps_to_this_engine(binds, tmp_path, monkeypatch):
     missing = str(tmp_path / "docker.sock")
     monkeypatch.setattr(host_binds, "DOCKER_SOCKETS", {missing})
     asked = parse_bind(f"{missing}:/var/run/docker.sock:ro")
@@ -36,7 +36,9 @@ def test_who_asks_for_dockers_socket_gets_this_engines(binds, tmp_path, monkeypa
     assert binds.resolve(asked) == (replace(asked, propagation="rprivate"), "")
 
 
-def test_who_asks_for_dockers_logs_and_volumes_gets_this_engines(binds, tmp_path, monkeypatch):
+def test_binds_of_docker_log_and_volume_directories_map_to_this_engine(
+    binds, tmp_path, monkeypatch
+):
     monkeypatch.setattr(host_binds, "DOCKER_DATA", tmp_path / "docker")
     (tmp_path / "data/containers").mkdir()
 
@@ -53,7 +55,9 @@ def test_who_asks_for_dockers_logs_and_volumes_gets_this_engines(binds, tmp_path
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
-def test_the_end_of_the_engines_mounts_reaches_who_sees_them(binds, tmp_path, mount_tmpfs):
+def test_engine_unmounts_propagate_to_containers_that_bind_its_directories(
+    binds, tmp_path, mount_tmpfs
+):
     mount_tmpfs(tmp_path)
     (tmp_path / "data").mkdir()
     (tmp_path / "other").mkdir()

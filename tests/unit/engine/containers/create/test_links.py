@@ -24,7 +24,7 @@ def test_links_have_several_spellings(text, pair):
     assert links.parse_link(text) == pair
 
 
-def test_what_is_no_link_is_refused():
+def test_an_invalid_link_is_refused():
     with pytest.raises(InvalidArgument, match="bad format for links: a:b:c"):
         links.parse_link("a:b:c")
 

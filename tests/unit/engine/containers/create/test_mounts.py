@@ -35,7 +35,7 @@ def test_binds_and_named_and_anonymous_volumes():
         (":/x", "invalid volume specification: ':/x'"),
     ],
 )
-def test_bad_binds_are_refused_in_dockerds_words(text, message):
+def test_bad_binds_are_refused_with_dockerd_messages(text, message):
     with pytest.raises(InvalidArgument, match=message):
         parse_bind(text)
 
@@ -70,12 +70,12 @@ def mount(kind, **members):
         (mount("image", ImageOptions={"Subpath": "a/../../b"}), "relative path within the volume"),
     ],
 )
-def test_bad_mounts_are_refused_in_dockerds_words(bad, message):
+def test_bad_mounts_are_refused_with_dockerd_messages(bad, message):
     with pytest.raises(InvalidArgument, match=message):
         plan_mount(bad)
 
 
-def test_a_bind_may_be_read_only_all_the_way_down():
+def test_a_bind_may_be_recursively_read_only():
     assert plan_mount(mount("bind", BindOptions=FORCED)).point.read_only_below
 
 
@@ -86,7 +86,7 @@ def test_tmpfs_mounts_keep_docker_s_options():
     assert mounts.parse_tmpfs_options("size=2m") == ("nosuid", "nodev", "noexec", "size=2m")
 
 
-def test_a_default_of_tmpfs_goes_when_its_opposite_is_asked_for():
+def test_a_tmpfs_default_is_dropped_when_its_opposite_is_requested():
     assert mounts.parse_tmpfs_options("size=2m,exec") == ("nosuid", "nodev", "size=2m", "exec")
     options = MountTmpfsOptions(Options=[["exec"]])
     point = plan_mount(Mount(Type="tmpfs", Target="/t", TmpfsOptions=options)).point
@@ -122,7 +122,7 @@ def test_volumes_from_may_be_read_only():
         plan([""])
 
 
-def test_two_mounts_at_one_place_clash():
+def test_two_mounts_at_one_destination_conflict():
     with pytest.raises(InvalidArgument, match="Duplicate mount point: /a"):
         plan(Binds=["/x:/a"], Mounts=[Mount(Type="tmpfs", Target="/a")])
     with pytest.raises(InvalidArgument, match="Duplicate mount point: /a"):

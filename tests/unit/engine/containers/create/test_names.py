@@ -4,12 +4,12 @@ from sampan.engine.containers.create.names import InvalidName, check_name, gener
 
 
 @pytest.mark.parametrize("name", ["ab", "a_b.c-d", "/ab", "9x"])
-def test_names_of_dockers_kind_pass(name):
+def test_valid_docker_names_are_accepted(name):
     assert check_name(name) == name.removeprefix("/")
 
 
 @pytest.mark.parametrize("name", ["a", "_bad", "a/b", "-x", "", "a b"])
-def test_others_are_refused(name):
+def test_invalid_names_are_refused(name):
     with pytest.raises(InvalidName, match="only \\[a-zA-Z0-9\\]"):
         check_name(name)
 

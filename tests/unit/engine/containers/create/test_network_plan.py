@@ -33,7 +33,7 @@ async def test_endpoints_without_a_mode_keep_the_container_off_the_default_bridg
     assert list(await planned("bridge", "front")) == ["front"]
 
 
-async def test_the_mode_counts_when_no_endpoint_is_given():
+async def test_the_network_mode_applies_when_no_endpoint_is_given():
     assert list(await planned("bridge")) == ["bridge"]
     assert list(await planned("front")) == ["front"]
     assert list(await planned("bridge", "default")) == ["bridge"]
@@ -44,7 +44,7 @@ async def test_the_modes_network_is_first_under_whatever_name():
     assert list(await planned("front-id", "back", "front")) == ["front", "back"]
 
 
-async def test_networks_that_come_later_keep_the_name_asked_for():
+async def test_networks_that_do_not_exist_yet_keep_the_requested_name():
     memberships = await planned("later", "later")
     assert memberships["later"].network_id == ""
 
@@ -52,12 +52,12 @@ async def test_networks_that_come_later_keep_the_name_asked_for():
 @pytest.mark.parametrize(
     ("mode", "asked"), [("host", "front"), ("none", "front"), ("front", "host")]
 )
-async def test_host_and_none_go_with_nothing_else(mode, asked):
+async def test_host_and_none_cannot_be_combined_with_other_networks(mode, asked):
     with pytest.raises(InvalidArgument, match="both user-defined and non-user-defined"):
         await planned(mode, asked)
 
 
-async def test_the_containers_mac_address_is_the_main_networks():
+async def test_the_container_mac_address_applies_to_the_primary_network():
     old = ContainerConfig(MacAddress=MAC)
     memberships = await planned("front", "back", "front", config=old)
     assert [membership.asked.MacAddress for membership in memberships.values()] == [MAC, ""]

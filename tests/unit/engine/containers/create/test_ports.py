@@ -35,7 +35,7 @@ def test_publish_all_takes_every_exposed_port_once():
 
 
 @pytest.mark.parametrize("text", ["zz", "70000", "9-1", "-1", "80/xxx", ""])
-def test_what_is_no_port_is_refused(text):
+def test_an_invalid_port_is_refused(text):
     with pytest.raises(InvalidArgument):
         ports.parse_port(text)
 

@@ -27,11 +27,11 @@ def merged(**asked):
 @pytest.mark.parametrize(
     ("text", "path"), [("/tmp/", "/tmp"), ("//a/./b", "/a/b"), ("/", "/"), ("", "")]
 )
-def test_a_working_directory_is_tidied(text, path):
+def test_a_working_directory_is_normalized(text, path):
     assert resolve.clean_path(text) == path
 
 
-def test_what_is_not_asked_comes_from_the_image():
+def test_unset_fields_come_from_the_image():
     config = merged()
     assert (config.User, config.WorkingDir, config.StopSignal) == ("app", "/srv", "SIGQUIT")
     assert resolve.build_argv(config) == ("/entry", "serve")
@@ -40,13 +40,13 @@ def test_what_is_not_asked_comes_from_the_image():
     assert config.Healthcheck == HealthConfig(Test=["CMD", "probe"], Interval=5)
 
 
-def test_own_variables_and_labels_win_key_by_key():
+def test_explicit_environment_variables_and_labels_win_key_by_key():
     config = merged(Env=["B=own", "C=own"], Labels={"b": "own"})
     assert config.Env == ["B=own", "C=own", "A=image"]
     assert config.Labels == {"a": "image", "b": "own"}
 
 
-def test_ports_and_volumes_are_united():
+def test_ports_and_volumes_are_merged():
     config = merged(ExposedPorts={"90/udp": {}}, Volumes={"/own": {}})
     assert set(config.ExposedPorts) == {"80/tcp", "90/udp"}
     assert set(config.Volumes) == {"/data", "/own"}
@@ -62,18 +62,18 @@ def test_ports_and_volumes_are_united():
         ({"Entrypoint": [], "Cmd": ["x"]}, ("x",)),
     ],
 )
-def test_entrypoint_and_command_are_dockers(asked, argv):
+def test_entrypoint_and_command_resolve_as_in_docker(asked, argv):
     assert resolve.build_argv(merged(**asked)) == argv
 
 
-def test_nothing_to_run_is_refused():
+def test_a_missing_command_is_refused():
     with pytest.raises(InvalidArgument, match="no command specified"):
         merge_config(CreateRequest(), ImageRunConfig(), hostname="h")
     with pytest.raises(InvalidArgument, match="no command specified"):
         merge_config(CreateRequest(Entrypoint=[""]), ImageRunConfig(), hostname="h")
 
 
-def test_a_probe_inherits_member_by_member():
+def test_a_health_check_inherits_field_by_field():
     config = merged(Healthcheck=HealthConfig(Retries=7))
     assert config.Healthcheck == HealthConfig(Test=["CMD", "probe"], Interval=5, Retries=7)
 
@@ -110,7 +110,7 @@ def test_unconfined_containers_have_no_masks():
         assert apply_host_defaults(host, defaults).MaskedPaths is None
 
 
-def test_runtime_outside_of_host_config_counts_unless_there_is_one_within():
+def test_a_top_level_runtime_applies_unless_host_config_sets_one():
     assert resolve.read_host_settings(CreateRequest(Runtime="runc")).Runtime == "runc"
     both = CreateRequest(Runtime="runc", HostConfig=HostSettings(Runtime="crun"))
     assert resolve.read_host_settings(both).Runtime == "crun"

@@ -62,7 +62,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("config", "host", "message"), REFUSED)
-def test_requests_that_cannot_be_are_refused_in_dockerds_words(config, host, message):
+def test_invalid_requests_are_refused_with_dockerd_messages(config, host, message):
     with pytest.raises(InvalidArgument, match=message):
         check_request(request(host=host, **config))
 
@@ -72,7 +72,7 @@ def test_an_empty_body_is_refused():
         check_request(CreateRequest())
 
 
-def test_addresses_must_be_addresses():
+def test_addresses_must_be_valid():
     networking = {"EndpointsConfig": {"net": {"IPAMConfig": {"IPv4Address": "zz"}}}}
     with pytest.raises(InvalidArgument, match="invalid IPv4 address: zz"):
         check_request(request(NetworkingConfig=networking))
@@ -101,7 +101,7 @@ def test_extra_hosts_have_several_spellings(entry, pair):
     assert parse_extra_host(entry) == pair
 
 
-def test_reaction_to_bad_health_is_one_that_there_is():
+def test_the_unhealthy_action_must_be_valid():
     label = "org.sampan.health-on-failure"
     for reaction in ("none", "kill", "restart", "stop"):
         check_request(request(Labels={label: reaction}))

@@ -6,7 +6,7 @@ import pytest
 from sampan.engine.containers.io.attach_hub import AttachHub
 
 
-async def test_nobody_waits_for_a_start_that_failed_at_another_client():
+async def test_attach_does_not_wait_for_a_start_that_failed_for_another_client():
     hub = AttachHub()
     stream = AsyncMock()
     task = AsyncMock(attach=AsyncMock(side_effect=[stream, OSError(24, "Too many open files")]))

@@ -27,14 +27,14 @@ def test_scanner_finds_the_sequence_across_reads():
     assert scanner.feed(b"\x11rest") == (b"", True)
 
 
-def test_scanner_gives_back_a_broken_off_sequence():
+def test_scanner_forwards_an_incomplete_sequence():
     scanner = DetachScanner(parse_detach_keys(DEFAULT_DETACH_KEYS))
     assert scanner.feed(b"\x10") == (b"", False)
     assert scanner.feed(b"x") == (b"\x10x", False)
     assert scanner.feed(b"\x10\x10\x11") == (b"\x10", True)
 
 
-def test_scanner_without_a_sequence_hands_on_what_it_gets():
+def test_scanner_without_a_sequence_forwards_all_input():
     piped = b"\x10\x11" * 1000
     passed, detached = DetachScanner(b"").feed(piped)
     assert passed is piped

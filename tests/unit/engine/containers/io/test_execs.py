@@ -34,7 +34,7 @@ BASE = ["PATH=/bin", "HOME=/root", "A=1"]
         ([], [], {"Env": ["TERM=dumb"]}, ["TERM=dumb"]),
     ],
 )
-def test_the_execs_own_variables_win_and_a_terminal_brings_term(
+def test_exec_environment_variables_win_and_a_terminal_sets_term(
     present, configured, asked, expected
 ):
     assert make_environment(present, configured, ExecCreate(**asked)) == expected
@@ -45,7 +45,7 @@ def test_another_user_gets_its_own_home_unless_one_was_chosen():
     assert with_home(BASE, "/home/u", ["HOME=/root"]) == BASE
 
 
-def test_a_number_that_is_now_a_process_of_the_host_has_no_users():
+def test_users_are_not_read_through_a_pid_reused_by_a_host_process():
     with pytest.raises(Conflict, match="is not running"):
         lookup_user(container(state=RunState(pid=os.getpid())), "root")
 
@@ -120,7 +120,7 @@ async def test_an_exec_waits_for_the_start_of_its_container(execs, target, task)
     assert await making
 
 
-async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(execs, target, monkeypatch):
+async def test_a_resize_of_an_exec_that_never_starts_eventually_fails(execs, target, monkeypatch):
     monkeypatch.setattr(execs_module, "RESIZE_TIMEOUT_S", 0.01)
     made = await execs.create(target.id, ExecCreate(Cmd=["sh"], Tty=True))
     with pytest.raises(Internal, match="timeout waiting for exec session ready"):
@@ -143,9 +143,7 @@ class Said:
         pass
 
 
-async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
-    execs, target, task
-):
+async def test_a_timed_out_probe_keeps_the_beginning_of_its_output(execs, target, task):
     task.stream = Said()
     task.killed = []
     task.go.set()
@@ -155,7 +153,7 @@ async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
     assert task.killed == [9]
 
 
-async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(
+async def test_a_probe_that_times_out_before_it_starts_is_killed_when_it_starts(
     execs, target, task, monkeypatch
 ):
     monkeypatch.setattr(execs_module, "PROBE_START_TIMEOUT_S", 0.05)
@@ -207,7 +205,7 @@ async def test_an_exec_runs_once(execs, target, task):
         await execs.resize(made, rows=1, columns=1)
 
 
-async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(execs, target, task):
+async def test_an_exec_in_a_container_that_is_exiting_reports_the_exit(execs, target, task):
     async def exec_too_late(_spec):
         raise MonitorGone("no monitor")
 
@@ -225,7 +223,7 @@ async def test_an_exec_belongs_to_the_run_for_which_it_was_created(execs, target
         await execs.start(made, ExecStart())
 
 
-async def test_the_time_of_a_probe_begins_when_its_process_runs(execs, target, task):
+async def test_the_probe_timeout_starts_when_its_process_runs(execs, target, task):
     task.stream = Said()
     task.killed = []
     asyncio.get_running_loop().call_later(0.1, task.go.set)

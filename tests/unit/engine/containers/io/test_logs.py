@@ -32,6 +32,6 @@ def test_a_line_of_several_records_has_its_time_once():
     assert lines == [b"", b"".join(pieces[:2]), b"!\n" + pieces[2], b"next\n"]
 
 
-def test_without_a_newline_a_short_line_ends_all_the_same():
+def test_a_short_record_without_a_newline_still_ends_its_line():
     render = _Renderer(LogSelection(timestamps=True), tty=True)
     assert render.render_batch(records(b"end of one run", b"next\n")).count(TIME[:19].encode()) == 2

@@ -6,11 +6,11 @@ import subprocess
 from sampan.engine.containers.io.rootview import open_process_root
 
 
-def test_a_number_that_became_a_process_of_the_host_gives_nothing():
+def test_a_pid_reused_by_a_host_process_gives_no_root_view():
     assert open_process_root(os.getpid()) is None
 
 
-def test_a_process_that_has_ended_gives_nothing():
+def test_an_exited_process_gives_no_root_view():
     ended = subprocess.Popen(["true"])
     ended.wait()
     assert open_process_root(ended.pid) is None

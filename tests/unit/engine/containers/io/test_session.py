@@ -62,7 +62,7 @@ async def test_input_without_stdin_is_dropped():
     assert (stream.written, stream.half_closed) == (b"", False)
 
 
-async def test_detach_keys_end_the_reading_and_tell_once():
+async def test_detach_keys_stop_reading_and_notify_once():
     stream = FakeStream(endless=True)
     told = []
     session = ProcessSession(
@@ -80,7 +80,7 @@ async def test_detach_keys_end_the_reading_and_tell_once():
     assert not stream.half_closed
 
 
-async def test_keys_mean_nothing_without_a_terminal():
+async def test_detach_keys_are_ignored_without_a_terminal():
     stream = FakeStream()
     session = ProcessSession(ReadyStreamSource(stream), tty=False, stdin=True, keys=b"\x10\x11")
     await session.write(b"\x10\x11")
@@ -122,7 +122,7 @@ def test_a_terminals_output_can_be_framed():
     assert asyncio.run(_all(session)) == b"\x01\0\0\0\0\0\0\x03a\r\n"
 
 
-def test_frames_can_be_taken_off_even_when_they_come_in_parts():
+def test_frame_headers_are_stripped_even_when_they_arrive_in_parts():
     stream = FakeStream(b"\x01\0\0\0\0", b"\0\0\x02ab\x02\0\0\0\0\0\0\x01", b"c")
     session = ProcessSession(
         ReadyStreamSource(stream), tty=False, stdin=False, convert=make_unframer()

@@ -57,7 +57,7 @@ def said(news):
     ]
 
 
-async def test_each_starts_after_those_it_comes_after():
+async def test_each_container_starts_after_its_dependencies():
     engine = Engine()
     news = await bring_up(engine, wanted("db"), wanted("web", "db"), wanted("proxy", "web"))
     assert [name for what, name in engine.asked if what == "start"] == ["db", "web", "proxy"]
@@ -65,7 +65,7 @@ async def test_each_starts_after_those_it_comes_after():
     assert [report.created.warnings for report in news if report.created] == [["careful"]] * 3
 
 
-async def test_starts_dont_wait_for_all_to_be_made():
+async def test_starts_do_not_wait_for_all_containers_to_be_created():
     names = [f"c{number}" for number in range(20)]
     engine = Engine()
     await bring_up(engine, *map(wanted, names))
@@ -73,14 +73,14 @@ async def test_starts_dont_wait_for_all_to_be_made():
 
 
 @pytest.mark.parametrize("fault", [{"refuses": ["web"]}, {"taken": ["web"]}])
-async def test_nothing_is_made_when_one_cannot_be(fault):
+async def test_nothing_is_created_if_one_container_is_invalid(fault):
     engine = Engine(**fault)
     with pytest.raises((NotFound, ContainerNameTaken)):
         await bring_up(engine, wanted("db"), wanted("web"))
     assert engine.asked == []
 
 
-async def test_after_a_failed_start_the_others_are_made_and_not_started():
+async def test_after_a_failed_start_the_others_are_created_but_not_started():
     engine = Engine(unstartable=["db"])
     news = await bring_up(engine, wanted("db"), wanted("web", "db"))
     assert ("make", "web") in engine.asked
@@ -89,7 +89,7 @@ async def test_after_a_failed_start_the_others_are_made_and_not_started():
 
 
 @pytest.mark.parametrize("number", [0, 5, 19])
-async def test_a_failed_creation_is_told_of_its_container_alone_and_ends_the_making(number):
+async def test_a_failed_create_is_reported_only_for_its_container_and_stops_later_creates(number):
     names = [f"c{index}" for index in range(20)]
     engine = Engine(unmakable=[names[number]])
     news = said(await bring_up(engine, *map(wanted, names)))
@@ -99,6 +99,6 @@ async def test_a_failed_creation_is_told_of_its_container_alone_and_ends_the_mak
 
 
 @pytest.mark.parametrize("asked", [[wanted("a"), wanted("a")], [wanted("a", "b"), wanted("b")]])
-async def test_an_order_that_cannot_be_is_refused(asked):
+async def test_an_invalid_start_order_is_refused(asked):
     with pytest.raises(InvalidArgument):
         await bring_up(Engine(), *asked)

@@ -11,7 +11,7 @@ from sampan.volumes.store import VolumeStore
 from unit.engine.containers.samples import container
 
 
-async def test_a_volume_stays_for_a_container_that_is_just_being_made(
+async def test_a_volume_is_retained_for_a_container_being_created(
     tmp_path, database, registry, shared
 ):
     events = shared["events"]

@@ -35,7 +35,7 @@ def test_owners_of_namespaces_and_targets_of_links_are_needed():
     )
 
 
-def test_who_runs_is_not_missing_and_each_is_missing_once():
+def test_missing_dependencies_exclude_running_containers_and_duplicates():
     vpn = container("vpn")
     app = sharing("app", NetworkMode="container:vpn", PidMode="container:vpn")
     assert list(list_stopped_dependencies(app, found_in(vpn, app))) == [vpn]
@@ -43,7 +43,7 @@ def test_who_runs_is_not_missing_and_each_is_missing_once():
     assert not list_stopped_dependencies(app, found_in(running, app))
 
 
-def test_nobody_waits_in_a_ring():
+def test_a_dependency_cycle_does_not_deadlock():
     first = sharing("one", NetworkMode="container:two")
     two = sharing("two", PidMode="container:three")
     three = sharing("three", IpcMode="container:one")
@@ -57,7 +57,7 @@ def test_nobody_waits_in_a_ring():
     assert not list_stopped_dependencies(own, found_in(own))
 
 
-def test_a_network_may_be_shared_by_several_steps():
+def test_a_network_namespace_may_be_shared_transitively():
     vpn = container("vpn")
     web = sharing("web", NetworkMode="container:vpn")
     app = sharing("app", NetworkMode=f"container:{web.id}")

@@ -27,7 +27,7 @@ class Probes:
         return 0, b""
 
 
-async def test_probes_go_on_when_the_machine_is_short_of_something(registry, monkeypatch):
+async def test_probes_continue_when_the_host_is_short_of_resources(registry, monkeypatch):
     background = BackgroundTasks()
     every = HealthConfig(Test=["CMD", "true"], Interval=1_000_000)
     record = container(state=RunState(pid=7, started_ns=1, health=Health()), Healthcheck=every)

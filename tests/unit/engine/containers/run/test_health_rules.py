@@ -27,7 +27,7 @@ def test_shell_form_uses_the_images_shell():
     assert make_probe(config, ["/bin/ash", "-c"]).argv[0] == "/bin/ash"
 
 
-def test_defaults_are_dockers():
+def test_defaults_match_docker():
     probe = _probe()
     assert (probe.interval_ns, probe.timeout_ns, probe.retries) == (30 * SECOND, 30 * SECOND, 3)
 
@@ -60,7 +60,7 @@ def test_only_five_results_are_kept():
     assert [result.started_ns // SECOND for result in health.log] == [2, 3, 4, 5, 6]
 
 
-def test_an_image_can_not_have_it_probed_without_a_pause():
+def test_an_image_cannot_set_a_probe_interval_below_the_minimum():
     for nonsense in (-5, 1):
         probe = _probe(Interval=nonsense, Timeout=nonsense, StartInterval=nonsense, Retries=-1)
         assert probe == _probe()
@@ -71,7 +71,7 @@ def test_the_beginning_of_what_a_probe_prints_is_kept():
     assert health_rules.decode_output(b"x" * 4096) == "x" * 4096
 
 
-def test_a_timeout_says_its_limit_and_what_was_printed():
+def test_a_timeout_reports_its_limit_and_the_probe_output():
     assert health_rules.describe_timeout(50_000_000, "") == "Health check exceeded timeout (50ms)"
     assert (
         health_rules.describe_timeout(90 * SECOND, "hm")

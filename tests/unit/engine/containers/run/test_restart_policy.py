@@ -16,7 +16,7 @@ def box(policy, **facts):
     return replace(container(host=host), state=replace(RUNNING, **facts))
 
 
-def test_delays_double_and_begin_anew_after_a_good_run():
+def test_delays_double_and_reset_after_a_good_run():
     restarts = RestartManager()
     record = box("always")
     soon = 101 * NANOS
@@ -36,7 +36,7 @@ def test_a_users_stop_and_a_users_restart_are_respected():
     assert restarts.decide(record, exit_code=0, now_ns=1).restart
 
 
-async def test_a_pause_can_be_called_off():
+async def test_a_restart_delay_can_be_cancelled():
     restarts = RestartManager()
     record = box("always")
     waiting = asyncio.ensure_future(restarts.wait_for_backoff(record.id, 60))

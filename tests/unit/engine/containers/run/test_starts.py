@@ -7,7 +7,7 @@ import pytest
 from sampan.engine.containers.run.starts import StartTracker, StillStarting
 
 
-async def test_who_asks_waits_until_the_start_is_over():
+async def test_a_caller_waits_until_the_start_has_finished():
     starts = StartTracker()
     await starts.wait_for_start("a")
     with starts.track("a"):
@@ -21,13 +21,13 @@ async def test_who_asks_waits_until_the_start_is_over():
     assert "a" not in starts
 
 
-async def test_nobody_waits_for_ever_behind_a_start_that_hangs():
+async def test_waiting_for_a_hanging_start_times_out():
     starts = StartTracker(timeout_s=0.01)
     with starts.track("a"), pytest.raises(StillStarting, match="container a is still"):
         await starts.wait_for_start("a")
 
 
-async def test_conditions_are_looked_at_when_a_start_begins():
+async def test_conditions_are_checked_when_a_start_begins():
     starts = StartTracker()
     waiting = asyncio.create_task(starts.wait_until(lambda: "a" in starts, 10))
     await asyncio.sleep(0)

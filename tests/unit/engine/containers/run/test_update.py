@@ -28,12 +28,12 @@ NULL = "/dev/null"
         ({"Memory": 100 * MB}, {}, {}),
     ],
 )
-def test_version_two_is_told_both_halves_of_a_pair(before, change, files):
+def test_cgroup_v2_gets_both_values_of_a_paired_limit(before, change, files):
     after = Resources(**{**before, **change})
     assert render_v2_settings(diff_limits(Resources(**before), after)) == files
 
 
-def test_devices_are_told_by_number_and_only_if_new():
+def test_devices_are_passed_by_number_and_only_if_new():
     device = ThrottleDevice(Path=NULL, Rate=5)
     two = ThrottleDevice(Path="/dev/zero", Rate=6)
     changes = diff_limits(
@@ -50,7 +50,7 @@ def test_an_empty_list_lifts_the_limits_of_devices():
     assert merge_update(container(host=before), UpdateRequest(CpuShares=0)) == before
 
 
-def test_a_request_changes_what_it_names_and_nothing_that_cannot_be_changed():
+def test_a_request_changes_only_the_given_mutable_fields():
     box = container(host=HostSettings(Memory=100 * MB, MemorySwap=-1, CgroupParent="/a"))
     merged = merge_update(
         box, UpdateRequest(CpuShares=5, PidsLimit=-2, CgroupParent="/b", CpuCount=3)
@@ -70,6 +70,6 @@ def test_a_request_changes_what_it_names_and_nothing_that_cannot_be_changed():
         ({"AutoRemove": True}, {"RestartPolicy": ALWAYS}, "Restart policy cannot be updated"),
     ],
 )
-def test_contradictions_with_what_is_set_are_refused(host, request_, text):
+def test_conflicts_with_existing_settings_are_refused(host, request_, text):
     with pytest.raises(CannotUpdate, match=text):
         merge_update(container(host=HostSettings(**host)), UpdateRequest(**request_))

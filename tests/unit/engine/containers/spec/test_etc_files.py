@@ -32,12 +32,12 @@ def test_host_network_has_the_hosts_resolv_conf_as_it_is(written):
     assert written(HostSettings(NetworkMode="host"))[0] == RESOLV_CONF
 
 
-def test_what_was_asked_for_replaces_its_part_of_it(written):
+def test_requested_dns_settings_replace_their_part_of_resolv_conf(written):
     text, _ = written(HostSettings(NetworkMode="host", DnsSearch=["c"]))
     assert text == "nameserver 127.0.0.53\nsearch c\noptions edns0\n"
 
 
-def test_the_daemons_name_servers_serve_who_has_none_of_its_own(written, monkeypatch):
+def test_daemon_name_servers_apply_to_containers_without_their_own(written, monkeypatch):
     monkeypatch.setattr(etc_files, "read_host_resolv_conf", lambda: RESOLV_CONF)
     names = DnsDefaults(("9.9.9.9",), ("corp.test",), ("ndots:2",))
     for asked, server in ((None, "9.9.9.9"), (["1.1.1.1"], "1.1.1.1")):
@@ -91,7 +91,7 @@ def test_a_running_container_keeps_what_it_wrote_when_its_networks_change(paths,
     assert hosts.stat().st_size == 2 << 20
 
 
-def test_servers_that_the_container_chose_stay(paths):
+def test_name_servers_set_by_the_container_are_retained(paths):
     record = container(host=HostSettings(NetworkMode="bridge", Dns=["9.9.9.9"]))
     resolv_conf = paths.resolv_conf(record.id)
     resolv_conf.parent.mkdir(parents=True)

@@ -20,7 +20,7 @@ def nested(tmp_path, mount_tmpfs):
 @pytest.mark.parametrize(
     ("access", "here", "below"), [("rw", "rw", "rw"), ("rro", "ro", "ro"), ("ro", "ro", "rw")]
 )
-def test_what_lies_below_gets_a_bind_of_its_own(nested, access, here, below):
+def test_each_submount_gets_its_own_bind(nested, access, here, below):
     mount = SpecMount("bind", str(nested), "/m", ("rbind", "rprivate", access))
     assert add_submount_binds([mount], nested / "own", ROOT) == (
         SpecMount("bind", str(nested), "/m", ("rbind", "rprivate", here)),
@@ -28,18 +28,18 @@ def test_what_lies_below_gets_a_bind_of_its_own(nested, access, here, below):
     )
 
 
-def test_what_the_containers_root_cannot_get_to_is_left_out(nested):
+def test_submounts_that_the_container_root_cannot_access_are_skipped(nested):
     nested.chmod(0o700)
     mount = SpecMount("bind", str(nested), "/m", ("rbind", "rprivate", "rw"))
     assert add_submount_binds([mount], nested / "own", ROOT) == (mount,)
 
 
-def test_binds_without_the_mounts_below_stay_as_they_are(nested):
+def test_non_recursive_binds_are_unchanged(nested):
     mount = SpecMount("bind", str(nested), "/m", ("bind", "private", "rw"))
     assert add_submount_binds([mount], nested / "own", ROOT) == (mount,)
 
 
-def test_only_old_versions_of_crun_need_it(tmp_path):
+def test_only_old_crun_versions_need_flattened_binds(tmp_path):
     runtimes = {}
     for name, said in (("old", "1.8.1"), ("edge", "1.9"), ("new", "1.21")):
         program = write_script(tmp_path / name / "crun", f"echo crun version {said}")

@@ -15,7 +15,7 @@ def rootfs(tmp_path):
     return root
 
 
-def test_links_of_the_image_are_followed_inside_of_it(rootfs):
+def test_image_symlinks_are_resolved_inside_the_image(rootfs):
     places = MountDestinations(rootfs)
     assert places.add("/x", None) == "/proc"
     assert places.add("/y", None) == "/proc/sys"
@@ -25,7 +25,7 @@ def test_links_of_the_image_are_followed_inside_of_it(rootfs):
         places.add("/me", None)
 
 
-def test_links_of_what_is_mounted_before_count_and_what_it_covers_does_not(rootfs, tmp_path):
+def test_symlinks_in_earlier_mounts_are_followed_and_covered_symlinks_are_not(rootfs, tmp_path):
     volume = tmp_path / "volume"
     volume.mkdir()
     (volume / "out").symlink_to("/proc")

@@ -14,14 +14,14 @@ def bind(source, **more):
     return MountPoint("bind", "/m", source=str(source), **more)
 
 
-def test_binds_are_recursive_and_read_only_all_the_way_down(tmp_path):
+def test_binds_are_recursive_and_recursively_read_only(tmp_path):
     assert _to_spec_mount(bind(tmp_path)).options == ("rbind", "rprivate", "rw")
     assert _to_spec_mount(bind(tmp_path, rw=False)).options == ("rbind", "rprivate", "rro")
     mount = _to_spec_mount(bind(tmp_path, rw=False, read_only_below=False))
     assert mount.options == ("rbind", "rprivate", "ro")
 
 
-def test_non_recursive_binds_say_nothing_recursive(tmp_path):
+def test_non_recursive_binds_have_no_recursive_options(tmp_path):
     assert _to_spec_mount(bind(tmp_path, recursive=False)).options == ("bind", "private", "rw")
     assert _to_spec_mount(bind(tmp_path, recursive=False, rw=False)).options == (
         "bind",
@@ -30,7 +30,7 @@ def test_non_recursive_binds_say_nothing_recursive(tmp_path):
     )
 
 
-def test_missing_sources_are_made_only_where_that_was_asked(tmp_path):
+def test_missing_sources_are_created_only_on_request(tmp_path):
     create_bind_sources([bind(tmp_path / "a" / "b", create_source=True)])
     assert (tmp_path / "a" / "b").is_dir()
     with pytest.raises(NoBindSource) as caught:
@@ -55,7 +55,9 @@ def test_a_tmpfs_has_the_mode_of_what_it_covers(tmp_path):
         assert mode("/root/sub", others=[SpecMount("bind", "/x", "/root")]) == ()
 
 
-def test_binds_for_a_user_namespace_keep_what_their_source_forbids(tmp_path, mount_tmpfs):
+def test_binds_in_a_user_namespace_keep_the_restrictive_flags_of_their_source(
+    tmp_path, mount_tmpfs
+):
     mount_tmpfs(tmp_path, "-o", "nosuid,nodev,noexec")
     own = SpecMount("tmpfs", "t", "/t")
     locked = mounts.add_locked_options((SpecMount("bind", str(tmp_path), "/x", ("rbind",)), own))
@@ -63,5 +65,5 @@ def test_binds_for_a_user_namespace_keep_what_their_source_forbids(tmp_path, mou
     assert locked[1] == own
 
 
-def test_a_source_that_is_not_there_forbids_nothing(tmp_path):
+def test_a_missing_source_adds_no_restrictive_flags(tmp_path):
     assert list_locked_options(str(tmp_path / "none")) == ()

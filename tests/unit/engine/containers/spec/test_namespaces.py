@@ -41,6 +41,6 @@ def test_ipc_that_is_shared_already_may_be_shared_again():
         ({"IpcMode": "container:private"}, f"container {PRIVATE.id}: non-shareable IPC"),
     ],
 )
-def test_what_cannot_be_joined_is_told_in_dockers_words(host, text):
+def test_unjoinable_namespaces_are_reported_with_docker_messages(host, text):
     with pytest.raises(CannotJoin, match=text):
         resolved(**host)

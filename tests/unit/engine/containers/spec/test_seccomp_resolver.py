@@ -26,7 +26,7 @@ OWN = json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [RULE]})
     ],
     ids=str,
 )
-def test_a_profile_that_was_asked_for_counts(option, privileged, default_action):
+def test_a_requested_profile_is_used(option, privileged, default_action):
     choice = SeccompResolver(host_limits=HostLimits(), programs=SeccompPrograms())
     options = None if option is None else [f"seccomp={option}"]
     profile, _ = choice.resolve_profile(
@@ -35,7 +35,7 @@ def test_a_profile_that_was_asked_for_counts(option, privileged, default_action)
     assert (profile and profile["defaultAction"]) == default_action
 
 
-def test_those_that_ask_at_once_have_it_compiled_once(monkeypatch):
+def test_concurrent_requests_compile_a_profile_once(monkeypatch):
     compiled = []
 
     def compile_slowly(self, profile):

@@ -27,7 +27,7 @@ def test_no_log_driver_means_no_file():
     assert make_log_target(logged("none")) is None
 
 
-def test_a_task_finds_its_folders_and_runtime(tmp_path):
+def test_a_task_finds_its_directories_and_runtime(tmp_path):
     paths = ContainerPaths(tmp_path / "data", tmp_path / "exec", "/sampan-x")
     runtimes = Runtimes({"own": OciRuntime("own", "/bin/own", ("--x",))})
     record = container(host=HostSettings(Runtime="own", CgroupParent="/mine"), Tty=True)

@@ -9,7 +9,7 @@ USERNS = SimpleNamespace(get_id_map="ids")
 FORBIDDEN = [{"Privileged": True}, {"NetworkMode": "host"}, {"PidMode": "host"}]
 
 
-def test_containers_have_it_unless_they_ask_for_the_hosts():
+def test_containers_get_the_user_namespace_unless_they_request_userns_host():
     remapping = Remapping(USERNS)
     assert remapping.get_userns(HostSettings()) is USERNS
     assert remapping.get_userns(HostSettings(UsernsMode="host")) is None
@@ -17,7 +17,7 @@ def test_containers_have_it_unless_they_ask_for_the_hosts():
 
 
 @pytest.mark.parametrize("settings", FORBIDDEN)
-def test_what_needs_the_hosts_is_refused_and_runs_if_it_was_there_before(settings):
+def test_options_that_need_the_host_userns_are_refused_but_existing_containers_run(settings):
     remapping = Remapping(USERNS)
     with pytest.raises(NoUserNamespace):
         remapping.check(HostSettings(**settings))

@@ -67,7 +67,7 @@ def names(rows):
     return lambda *filters, **options: [row.Names[0] for row in rows(*filters, **options)]
 
 
-def test_an_image_is_called_by_its_id_once_its_name_means_another(rows):
+def test_an_image_is_shown_by_id_once_its_tag_points_to_another_image(rows):
     for means, shown in [
         ({"busybox": ONE.image_id}, "busybox"),
         ({"busybox": "sha256:" + "cd" * 32}, ONE.image_id),
@@ -76,7 +76,7 @@ def test_an_image_is_called_by_its_id_once_its_name_means_another(rows):
         assert [row.Image for row in rows(means=means)] == [shown]
 
 
-def test_only_running_ones_unless_told_otherwise(names):
+def test_only_running_containers_are_listed_by_default(names):
     assert names() == ["/one"]
     assert names(include_stopped=True) == ["/three", "/two.done", "/one"]
     assert names(limit=1) == ["/three"]

@@ -26,7 +26,7 @@ FINISHED = NOW - 7200 * NANOS
         (RunState(removing=True), "Removal In Progress"),
     ],
 )
-def test_status_texts_are_dockers(state, text):
+def test_status_texts_match_docker(state, text):
     assert format_status(state, NOW) == text
 
 

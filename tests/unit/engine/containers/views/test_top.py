@@ -23,21 +23,21 @@ def test_output_without_a_pid_column_is_refused():
         select_rows("CMD\nsleep\n", {1})
 
 
-def test_the_hosts_ps_is_asked():
+def test_the_host_ps_is_used():
     table = list_processes("-o pid,comm", {os.getpid()})
     assert table.titles == ("PID", "COMMAND")
     assert table.rows[0][0] == str(os.getpid())
 
 
 @pytest.mark.parametrize("words", ["-o pid", "o pid,user", "-x", "aux", ""])
-def test_whatever_the_words_select_the_containers_processes_are_shown(words):
+def test_container_processes_are_shown_whatever_the_ps_arguments_select(words):
     with subprocess.Popen(["sleep", "60"], user=65534) as process:
         table = list_processes(words, {process.pid})
         process.kill()
     assert len(table.rows) == 1
 
 
-def test_bad_ps_arguments_are_the_clients_fault():
+def test_bad_ps_arguments_are_a_client_error():
     with pytest.raises(InvalidArgument) as failure:
         list_processes("--nosuchoption", {1})
     assert failure.value.message.startswith("ps: error: ")

@@ -23,14 +23,14 @@ from unit.registry.registry_double import RegistryDouble
         ({"nosuch": ("1",)}, "nosuch"),
     ],
 )
-def test_nobody_is_asked_with_a_wrong_filter(filters, said):
+def test_no_registry_is_queried_with_an_invalid_filter(filters, said):
     search = ImageSearch(registries=None)
     with pytest.raises(InvalidArgument, match=f"invalid filter '{said}'"):
         asyncio.run(search.search("x", filters=Filters(filters), credentials=ANONYMOUS))
 
 
 @pytest.mark.anyio
-async def test_the_registry_that_cannot_search_is_named():
+async def test_a_registry_without_search_support_is_reported():
     async def handler(request):
         return web.Response(status=404)
 

@@ -95,7 +95,9 @@ async def pulling(engine, registry):
     ],
     ids=["the id", "a layer's digest", "a layer in another image", "a diff id"],
 )
-async def test_what_others_left_is_not_had_by_naming_it(engine, manifest, blobs):
+async def test_blobs_pulled_by_other_users_cannot_be_obtained_by_digest_alone(
+    engine, manifest, blobs
+):
     registry = Registry()
     registry.put("private", make_manifest(CONFIG, SECRET_BLOB), CONFIG, SECRET_BLOB)
     async with pulling(engine, registry) as pull:
@@ -107,7 +109,7 @@ async def test_what_others_left_is_not_had_by_naming_it(engine, manifest, blobs)
         assert await pull("bob/app:mine", proven=False), "this is why it must be proven"
 
 
-async def test_an_image_is_proven_once(engine):
+async def test_access_to_an_image_is_verified_once(engine):
     registry = Registry()
     registry.put("a", make_manifest(CONFIG, SECRET_BLOB), CONFIG, SECRET_BLOB)
     async with pulling(engine, registry) as pull:

@@ -40,12 +40,12 @@ def test_each_platform_has_bases_of_its_own():
     assert facts.for_platform(parse_platform("linux/386")).bases == {"base": "for arm64"}
 
 
-def test_a_password_in_the_address_of_the_context_is_not_told():
+def test_a_password_in_the_context_url_is_not_exposed():
     told = provenance(bases={}, attributes={"context": "https://ann:pw@host/x.git"})
     assert "pw" not in json.dumps(told)
 
 
-def test_an_older_version_has_the_same_facts_in_its_own_form():
+def test_an_older_provenance_version_has_the_same_data_in_its_own_format():
     text = "mode=max,version=v0.2,filename=own.json,builder-id=https://b,reproducible=true"
     attested = parse_attestation_options({"provenance": text})
     facts = AttestationInputs(attested=attested, bases={}, filename="D", text="FROM x", begun_ns=1)

@@ -40,6 +40,6 @@ def test_names(attributes, naming):
         ({"push": "true", "push-by-digest": "true", "name": "a/b:1"}, "can't push tagged ref"),
     ],
 )
-def test_names_that_can_not_be(attributes, said):
+def test_invalid_names_are_refused(attributes, said):
     with pytest.raises(InvalidArgument, match=said):
         plan_naming(Exporter("image", attributes))

@@ -68,7 +68,7 @@ def test_a_frontend_calls_the_engine_and_returns():
     assert asyncio.run(_run(_good)).exception().message == "no such target"
 
 
-def test_a_program_that_ends_without_a_result_is_none():
+def test_a_frontend_that_exits_without_a_result_is_an_error():
     async def talkative(_reader, _writer, talking):
         await talking.record_output(b"usage: tool\n", True)
 
@@ -76,7 +76,7 @@ def test_a_program_that_ends_without_a_result_is_none():
         asyncio.run(_run(talkative, code=2))
 
 
-def test_a_program_that_says_something_else_is_ended(monkeypatch):
+def test_a_frontend_that_violates_the_protocol_is_terminated(monkeypatch):
     monkeypatch.setattr(images, "_EXIT_GRACE_S", 0)
 
     async def greeting(_reader, writer, _talking):
@@ -87,7 +87,7 @@ def test_a_program_that_says_something_else_is_ended(monkeypatch):
         asyncio.run(_run(greeting))
 
 
-def test_a_silent_program_is_ended(monkeypatch):
+def test_an_unresponsive_frontend_is_terminated(monkeypatch):
     monkeypatch.setattr(images, "_IDLE_TIMEOUT_S", 0)
 
     async def silent(_reader, _writer, _talking):

@@ -35,7 +35,7 @@ def test_an_empty_no_cache_means_all_steps():
     assert not options(no_cache="").spec.use_cache
 
 
-def test_how_steps_run():
+def test_step_execution_options():
     host = options(
         add_hosts="a=1.2.3.4,b=::1",
         force_network_mode="host",
@@ -68,7 +68,7 @@ def test_wrong_values(attributes):
     "attributes",
     [{"requestid": "frontend.convertllb"}, {"attest:sbom": "scanner=x"}, {"attest:other": ""}],
 )
-def test_what_is_not_built_says_so(attributes):
+def test_unimplemented_options_are_reported(attributes):
     with pytest.raises(Unsupported):
         options(**attributes)
 
@@ -78,7 +78,7 @@ def test_other_frontends():
         parse_options("mine.v0", {})
 
 
-def test_only_what_people_ask_for_is_attested():
+def test_only_explicitly_requested_attestations_are_generated():
     assert not options(**{"attest:provenance": "mode=min,inline-only=true"}).attested
     assert not options(**{"attest:sbom": "disabled=true"}).attested
     parsed = options(

@@ -48,7 +48,7 @@ def test_targets():
     assert lines[1:] == ["base        has the tools", "unused", "(default)"]
 
 
-def test_the_outline_is_of_what_the_target_needs():
+def test_the_outline_covers_only_what_the_target_needs():
     outline, text = outlined(MODE="release")
     args = [
         (argument["name"], argument["value"], argument["description"])

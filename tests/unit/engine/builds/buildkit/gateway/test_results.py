@@ -31,7 +31,7 @@ def test_references_in_all_their_forms(result, expected):
     assert list_references(result) == expected
 
 
-def test_a_lone_result_gets_its_configuration_and_answers():
+def test_a_single_result_gets_its_config_and_subrequest_results():
     state = ImageState()
     result = Result(metadata={IMAGE_CONFIG_KEY: b"{}", "frontend.note": b"hello"})
     joined = join_results({"": FrontendResult(state, is_llb=True)}, result, configure)
@@ -52,6 +52,6 @@ def test_results_by_platform_become_an_index():
     ]
 
 
-def test_the_built_in_frontends_result_stays_whole():
+def test_the_result_of_the_built_in_frontend_is_preserved():
     built = FrontendResult(platforms={Platform(os="linux", architecture="amd64"): ImageState()})
     assert join_results({"linux/amd64": built}, Result(), configure) is built

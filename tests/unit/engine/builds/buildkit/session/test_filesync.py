@@ -71,7 +71,7 @@ def fetched(client, tmp_path, **options):
     return asyncio.run(run()), sizes
 
 
-def test_files_links_and_modes_arrive(tmp_path):
+def test_files_symlinks_and_modes_arrive(tmp_path):
     client = Client(
         [
             Stat("d", DIRECTORY | 0o755),
@@ -99,7 +99,7 @@ def test_files_links_and_modes_arrive(tmp_path):
     ]
 
 
-def test_the_senders_error_is_ours(tmp_path):
+def test_a_sender_error_is_propagated(tmp_path):
     with pytest.raises(SenderFailed, match="disk on fire"):
         fetched(Client([], {}, last=PacketType.ERR), tmp_path)
 

@@ -40,14 +40,14 @@ def read_source(client, number):
     return decode(policy.PolicyRequest, client.asked[number]).Source
 
 
-def test_what_is_allowed_is_taken_as_it_is():
+def test_an_allowed_source_is_used_unchanged():
     client = Client(CHECK, ALLOW)
     assert check_image(client) == APP
     assert read_source(client, 0).Source.identifier == "docker-image://registry.test/app:1"
     assert read_source(client, 0).Image is None
 
 
-def test_a_policy_learns_what_it_asks_for():
+def test_a_policy_gets_the_metadata_that_it_requests():
     client = Client(
         CHECK, PolicyReply(request=SourceMetaRequest(Image=policy.ImageMetaRequest())), ALLOW
     )
@@ -94,6 +94,6 @@ def test_repositories_and_files_are_named_as_buildkit_names_them():
     ],
     ids=["signatures", "without end"],
 )
-def test_what_cant_be_told_ends_the_build(wish):
+def test_a_request_for_unavailable_metadata_fails_the_build(wish):
     with pytest.raises(PolicyRequestUnsupported, match=r"registry\.test/app:1"):
         check_image(Client(CHECK, PolicyReply(request=wish)))

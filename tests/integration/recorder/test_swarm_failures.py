@@ -10,7 +10,7 @@ from integration.swarm.lab import Lab
 pytestmark = pytest.mark.timeout(300)
 
 
-def test_the_leader_opens_and_ends_the_swarms_problems():
+def test_the_leader_opens_and_resolves_swarm_problems():
     with Lab(2, "--recorder", "calm=4s") as lab:
         swarm = Swarm.form(lab, managers=1)
         (leader, worker) = lab.nodes

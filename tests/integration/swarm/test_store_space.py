@@ -56,20 +56,20 @@ async def fill(node):
 
 
 @pytest.mark.parametrize("whose", ["external", "own"])
-async def test_a_full_etcd_takes_removals_and_then_changes_again(
+async def test_a_full_etcd_accepts_removals_and_then_writes_again(
     nodes, endpoint, monkeypatch, whose
 ):
     monkeypatch.setattr(quota, "CHECK_INTERVAL_S", 0.2)
     monkeypatch.setattr(quota, "ALARM_CHECK_INTERVAL_S", 0.2)
     monkeypatch.setattr(process, "QUOTA_BYTES", QUOTA_BYTES)
-    nodes.etcd_dir = ExternalEtcd((endpoint,), "/full/") if whose == "external" else None
+    nodes.etcd = ExternalEtcd((endpoint,), "/full/") if whose == "external" else None
     first = await nodes.init("one")
     await until(lambda: leads(first))
     await fill(first)
     assert leads(first), "the leader goes on"
-    for table in first.store().tables.all(Config):
-        await first.store().apply(Remove(table))
-    await apply_in_time(first.store(), Create(big("again")))
+    for table in first.get_store().tables.all(Config):
+        await first.get_store().apply(Remove(table))
+    await apply_in_time(first.get_store(), Create(big("again")))
     await until(lambda: not is_full(first))
 
 
@@ -117,7 +117,7 @@ async def is_kept(client, revision):
     return True
 
 
-async def test_what_only_sampan_uses_is_compacted_to_the_last_minutes(client):
+async def test_a_dedicated_etcd_is_compacted_to_the_last_minutes(client):
     keeper = EtcdMaintenance([client], "/own/", clock := Clock())
     first = await put(client, "/own/x", 3)
     await keeper.maintain()
@@ -131,7 +131,7 @@ async def test_what_only_sampan_uses_is_compacted_to_the_last_minutes(client):
     assert not keeper.warnings
 
 
-async def test_what_others_use_is_left_while_there_is_room(client):
+async def test_a_shared_etcd_is_not_compacted_while_it_has_free_space(client):
     keeper = EtcdMaintenance([client], "/own/", clock := Clock())
     first = await put(client, "/others/y")
     await keeper.maintain()
@@ -149,7 +149,7 @@ async def test_what_others_use_is_left_while_there_is_room(client):
     assert not await is_kept(client, first), "before nobody can write any more"
 
 
-async def test_a_user_who_may_not_defragment_says_who_must(endpoint):
+async def test_a_denied_defragmentation_reports_who_must_run_it(endpoint):
     ask_for_passwords(endpoint, "/own/")
     async with connect(endpoint, login=EtcdCredentials("sampan", lambda: "ahoy")) as client:
         keeper = EtcdMaintenance([client], "/own/", Clock())

@@ -42,7 +42,7 @@ async def test_a_lost_leader_fails_no_write(members):
         assert read(store, item).spec.Data == "19"
 
 
-async def test_without_quorum_reads_go_on_writes_are_refused_and_force_mends(members):
+async def test_without_quorum_reads_work_writes_fail_and_force_new_cluster_recovers(members):
     item = config("one")
     async with members.store("a") as store:
         await store.apply(Create(item))
@@ -60,7 +60,7 @@ async def test_without_quorum_reads_go_on_writes_are_refused_and_force_mends(mem
         assert read(store, item).spec.Data == "again"
 
 
-async def test_a_replica_that_was_cut_off_shows_the_difference(members):
+async def test_a_partitioned_replica_reports_the_changes_that_it_missed(members):
     async with members.store("a") as store, members.store("b") as other:
         item = config("one")
         gone = config("gone")
@@ -117,7 +117,7 @@ class History:
             self.done[text] = revision
 
 
-async def test_a_history_with_faults_is_linearizable_for_each_key(members):
+async def test_a_history_with_failures_is_linearizable_for_each_key(members):
     chance = random.Random(1)
 
     history = History()

@@ -16,13 +16,13 @@ def test_a_client_of_an_old_version_runs_and_lists(engine, monkeypatch, version)
     engine.docker("rm", "old")
 
 
-def test_a_mac_address_is_asked_for_per_network_since_1_44(engine):
+def test_a_mac_address_is_set_per_network_since_1_44(engine):
     mac = "02:42:ac:11:00:99"
     words = ("run", "--rm", "--mac-address", mac, "busybox", "cat", "/sys/class/net/eth0/address")
     assert engine.docker(*words).stdout.strip() == mac
 
 
-def test_a_prune_of_volumes_takes_anonymous_ones_only_since_1_42(engine, monkeypatch):
+def test_volume_prune_removes_only_anonymous_volumes_since_1_42(engine, monkeypatch):
     engine.docker("volume", "create", "named")
     nameless = engine.docker("volume", "create").stdout.strip()
     assert nameless in engine.docker("volume", "prune", "-f").stdout
@@ -46,7 +46,7 @@ def test_newer_clients_see_platform_health_and_sizes_that_add_up(engine, cleaned
     assert image["Size"] == image["Manifests"][0]["Size"]["Total"]
 
 
-def test_a_container_may_serve_names_itself(engine):
+def test_a_container_can_run_its_own_dns_server(engine):
     """The resolver of a user-defined network keeps away from port 53 of every address."""
     engine.docker("network", "create", "habits")
     script = (
@@ -58,7 +58,7 @@ def test_a_container_may_serve_names_itself(engine):
     engine.docker("network", "rm", "habits")
 
 
-def test_programs_that_end_at_once_lose_no_exit_status(engine):
+def test_processes_that_exit_immediately_keep_their_exit_status(engine):
     names = [f"at-once-{status}" for status in range(1, 9)]
     for status, name in enumerate(names, 1):
         engine.docker("run", "-d", "--name", name, "busybox", "sh", "-c", f"exit {status}")
@@ -66,7 +66,7 @@ def test_programs_that_end_at_once_lose_no_exit_status(engine):
     engine.docker("rm", *names)
 
 
-def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine):
+def test_reconnecting_a_stopped_container_changes_its_aliases(engine):
     engine.docker("network", "create", "again")
     words = ("--name", "cc", "--network", "again", "-v", "/etc", "busybox", "sh", "-c")
     engine.docker("create", "--rm", *words, "ping -c 1 other > /dev/null && readlink /etc/mtab")
@@ -78,7 +78,7 @@ def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine):
 @pytest.mark.parametrize(
     "words", ["network create {}", "volume create {}", "create --name {} busybox"]
 )
-def test_endless_names_are_refused_without_being_repeated(engine, words):
+def test_overlong_names_are_refused_without_being_echoed(engine, words):
     said = engine.sampan(*words.format("x" * 2000).split(), check=False).stderr
     assert "must not be more than" in said
     assert "x" * 2000 not in said + engine.log.read_text()

@@ -30,7 +30,7 @@ def _impatient(monkeypatch):
     monkeypatch.setattr(task_module, "EXIT_REPORT_TIMEOUT_S", 0.2)
 
 
-async def test_requests_that_make_no_sense_are_refused_and_harm_nobody(bench):
+async def test_malformed_requests_are_refused_without_side_effects(bench):
     task = await bench.launch("cat", open_stdin=True, terminal=True)
     for arguments in ({"rows": "many"}, {"rows": 70000, "columns": -1}, {}):
         with suppress(MonitorRefused):
@@ -49,7 +49,7 @@ async def test_requests_that_make_no_sense_are_refused_and_harm_nobody(bench):
     await kill(task)
 
 
-async def test_a_lost_conversation_is_taken_up_again(bench):
+async def test_a_lost_monitor_connection_is_reestablished(bench):
     task = await bench.launch("sleep", "60")
     before = task.control
     before._transport.abort()
@@ -58,7 +58,7 @@ async def test_a_lost_conversation_is_taken_up_again(bench):
     await kill(task)
 
 
-async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench, monkeypatch):
+async def test_an_unresponsive_monitor_is_adopted_when_it_responds_again(bench, monkeypatch):
     before = await bench.launch("sh", "-c", "read x; echo $x; exit 4", open_stdin=True)
     await bench.restart(before)
     signal_monitor(before, signal.SIGSTOP)
@@ -73,7 +73,7 @@ async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench, monke
     assert (await finish(task)).code == 4
 
 
-async def test_a_pause_that_was_reported_as_failed_does_not_come_late(bench, monkeypatch):
+async def test_a_pause_reported_as_failed_does_not_take_effect_later(bench, monkeypatch):
     monkeypatch.setattr(control, "RUNTIME_TIMEOUT_S", 0.2)
     task = await bench.launch("sh", "-c", "read x; exit 6", open_stdin=True)
     signal_monitor(task, signal.SIGSTOP)
@@ -120,7 +120,9 @@ async def test_a_start_that_hangs_keeps_no_other_daemon_from_starting(bench, han
     await bench.service.discard(task.spec)
 
 
-async def test_what_the_runtime_cant_end_is_waited_for_once(bench, tmp_path, monkeypatch):
+async def test_a_container_that_the_runtime_cannot_kill_is_waited_for_once(
+    bench, tmp_path, monkeypatch
+):
     """The next daemon's start would take as long as there are such containers, three times."""
     for name, limit_s in (("DELETE_BUDGET_S", 0.3), ("MIN_DELETE_TIMEOUT_S", 0.05)):
         monkeypatch.setattr(tasks_module, name, limit_s)

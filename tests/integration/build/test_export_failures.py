@@ -42,7 +42,7 @@ def check_nothing_is_left(engine):
     check_whole(engine)
 
 
-def test_a_killed_push_by_digest_can_be_made_again(file_engine, hub, put):
+def test_a_killed_push_by_digest_can_be_retried(file_engine, hub, put):
     context = put("FROM scratch\nCOPY big /\n", {"big": os.urandom(32 * MIB)})
     told = context.parent / "told.json"
     name = f"{hub.address}/captain/app"
@@ -69,7 +69,7 @@ def generate(engine, put, script):
     return ("build", "-t", "t-scanned", "--attest", "type=sbom,generator=t-generator", context)
 
 
-def test_a_killed_scan_can_be_made_again(file_engine, put):
+def test_a_killed_scan_can_be_retried(file_engine, put):
     kill_during(file_engine, generate(file_engine, put, SLEEP), lambda: wait_for_processes(SLEEP))
     assert file_engine.docker("images", "-q", "t-scanned").stdout == ""
     file_engine.sampan(*generate(file_engine, put, SCAN))
@@ -77,7 +77,7 @@ def test_a_killed_scan_can_be_made_again(file_engine, put):
     check_nothing_is_left(file_engine)
 
 
-def test_a_scan_that_fills_the_disk_is_told(put):
+def test_a_scan_that_fills_the_disk_is_reported(put):
     with engine_on_small_disk() as engine:
         failed = engine.sampan(*generate(engine, put, FILL), check=False)
         assert (failed.returncode, FULL in failed.stderr.lower()) == (1, True), failed.stderr

@@ -10,7 +10,7 @@ from integration.internet.servers import Server
 pytestmark = pytest.mark.timeout(600)
 
 
-def test_a_restore_waits_for_a_guarding_setting_and_for_a_site_s_file(tmp_path):
+def test_a_restore_waits_for_missing_security_settings_and_site_files(tmp_path):
     source = make_repository(tmp_path)
     config = tmp_path / "etc/daemon.json"
     site = config.with_name("domains") / "Shop.internal.caddy"
@@ -33,7 +33,7 @@ def test_a_restore_waits_for_a_guarding_setting_and_for_a_site_s_file(tmp_path):
         assert list_states(server) == {"shop": "created", "other": "running"}
 
 
-def test_a_manager_s_swarm_comes_back_only_on_request(tmp_path):
+def test_the_swarm_of_a_manager_is_restored_only_on_request(tmp_path):
     source = make_repository(tmp_path)
     with Server().running() as server:
         init = ("swarm", "init", "--advertise-addr", server.visitor.router)

@@ -15,13 +15,13 @@ release notes good & update notes good at held-still  # the owner's removal gave
 """
 
 
-def test_no_law_breaks_while_an_owner_and_the_night_use_all_features():
+def test_invariants_hold_while_a_user_and_scheduled_tasks_use_all_features():
     outcome = live_years(STEPS, SEED)
     assert outcome.faults == [], f"scripts/reliability year --seed {SEED} --steps {STEPS}"
     assert outcome.figures["steps"] == STEPS
 
 
-def test_steps_that_once_broke_a_law_hold_it():
+def test_steps_that_once_violated_an_invariant_now_preserve_it():
     assert replay(FOUND).faults == []
 
 

@@ -46,7 +46,7 @@ def await_return(engine, sharer, owner="app"):
     assert read(sharer) == read(owner)
 
 
-def test_a_chain_returns_after_an_undo_of_an_owner_without_a_stop_timeout(engine):
+def test_a_sidecar_chain_restarts_after_reverting_an_owner_without_a_stop_timeout(engine):
     run(engine, "app", StopTimeout=-1)
     run(engine, "side", HostConfig={"PidMode": "container:app"})
     run(engine, "last", HostConfig={"PidMode": "container:side"})
@@ -55,7 +55,7 @@ def test_a_chain_returns_after_an_undo_of_an_owner_without_a_stop_timeout(engine
     await_return(engine, "last")
 
 
-def test_a_sharer_returns_after_a_drain_with_an_open_connection(engine):
+def test_a_sidecar_restarts_after_a_drain_with_an_open_connection(engine):
     serves = ["sh", "-c", "httpd; echo ready; exec sleep 600"]
     run(engine, "app", Cmd=serves)
     run(engine, "side", HostConfig={"PidMode": "container:app"})
@@ -67,7 +67,7 @@ def test_a_sharer_returns_after_a_drain_with_an_open_connection(engine):
     await_return(engine, "side")
 
 
-def test_prunes_spare_a_sharer_that_waits_for_its_owner(engine, holding):
+def test_prune_skips_a_sidecar_that_waits_for_its_namespace_owner(engine, holding):
     engine.call("POST", "/networks/create", {"Name": "own"})
     run(engine, "app")
     run(engine, "side", HostConfig={"PidMode": "container:app", "NetworkMode": "own"})
@@ -79,7 +79,7 @@ def test_prunes_spare_a_sharer_that_waits_for_its_owner(engine, holding):
     await_return(engine, "side")
 
 
-def test_sharers_return_if_the_daemon_is_killed_while_it_stops_them(engine):
+def test_sidecars_restart_if_the_daemon_is_killed_while_it_stops_them(engine):
     script = "trap 'echo term; trap exit TERM' TERM; echo ready; while :; do sleep 9 & wait; done"
     inside = {"PidMode": "container:app"}
     run(engine, "app")
@@ -96,7 +96,7 @@ def test_sharers_return_if_the_daemon_is_killed_while_it_stops_them(engine):
         await_return(engine, name)
 
 
-def test_up_stops_a_sharer_before_it_recreates_the_owner(engine, tmp_path):
+def test_up_stops_a_sidecar_before_it_recreates_the_namespace_owner(engine, tmp_path):
     app = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL", "network_mode": "none"}
     words = write_project(tmp_path, {"app": app, "side": app | {"pid": "service:app"}})
     engine.sampan(*words, "up", "-d")
@@ -105,7 +105,7 @@ def test_up_stops_a_sharer_before_it_recreates_the_owner(engine, tmp_path):
     await_return(engine, "p-side-1", "p-app-1")
 
 
-def test_a_failed_hook_of_the_owner_leaves_its_sharer_running(engine, tmp_path):
+def test_a_failed_hook_of_the_namespace_owner_leaves_its_sidecar_running(engine, tmp_path):
     app = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL", "network_mode": "none"}
     owner = app | {"pre_stop": [{"command": "false"}]}
     words = write_project(tmp_path, {"app": owner, "side": app | {"pid": "service:app"}})
@@ -115,7 +115,7 @@ def test_a_failed_hook_of_the_owner_leaves_its_sharer_running(engine, tmp_path):
     assert engine.read_state("p-side-1")["Running"]
 
 
-def test_an_owner_is_not_judged_by_the_ports_of_a_stopped_sharer(engine):
+def test_the_readiness_of_a_namespace_owner_ignores_ports_of_a_stopped_sidecar(engine):
     inside = {"PidMode": "container:app", "NetworkMode": "container:app"}
     run(engine, "app")
     run(engine, "side", Cmd=["sh", "-c", "httpd; echo ready; exec sleep 600"], HostConfig=inside)

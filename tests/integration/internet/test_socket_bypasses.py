@@ -101,7 +101,7 @@ def create_service(server, name, *flags, check=False):
         ((*MOUNT, "-l", "org.sampan-socket=watch"), "write org.sampan.socket=LEVEL"),
     ],
 )
-def test_a_new_container_with_a_way_round_is_refused(server, flags, reason):
+def test_a_new_container_that_could_bypass_the_restriction_is_refused(server, flags, reason):
     server.shell("mkdir -p /var/log/jail/proc; mount -t proc proc /var/log/jail/proc")
     server.shell("test -e /var/log/disk || mknod /var/log/disk b 240 0")
     done = server.docker("create", *flags, BUSYBOX, check=False)
@@ -109,7 +109,7 @@ def test_a_new_container_with_a_way_round_is_refused(server, flags, reason):
     assert reason in done.stderr
 
 
-def test_what_leaves_no_way_round_is_accepted(server):
+def test_a_container_without_a_bypass_is_accepted(server):
     server.start_idle("companion", "--volumes-from", "proxy", *LABEL, "-v", "/proc/meminfo:/memory")
     assert read_level(find_inside(server, "companion")) == "discover"
     server.run_script("true", "--volumes-from", "proxy", "-v", f"{PLACE}:/asked.sock")
@@ -119,7 +119,7 @@ def test_what_leaves_no_way_round_is_accepted(server):
     server.run_script("true", "--pid", "container:proxy")
 
 
-def test_a_link_to_proc_that_comes_later_keeps_the_container_from_starting(server):
+def test_a_symlink_to_proc_created_later_keeps_the_container_from_starting(server):
     server.docker(
         "create", "--name", "later", *MOUNT, *LABEL, "-v", "/var/log/later:/data", BUSYBOX
     )
@@ -137,7 +137,7 @@ def test_a_link_to_proc_that_comes_later_keeps_the_container_from_starting(serve
         'labels: ["org.sampan.socket: discover"]',
     ],
 )
-def test_a_guard_that_is_miswritten_in_a_compose_file_is_refused(server, client, guard):
+def test_a_malformed_restriction_in_a_compose_file_is_refused(server, client, guard):
     for project in ("new", "plain"):
         done = compose(server, project, guard, client=client, version=2)
         assert done.returncode
@@ -177,7 +177,7 @@ def test_discover_shows_no_command_of_a_container_that_cannot_start(server):
     server.docker("rm", "word")
 
 
-def test_containers_that_exist_go_on_and_are_problems(server):
+def test_existing_containers_keep_running_and_are_reported_as_problems(server):
     assert list_problems(server) >= {*OLD, "old/proxy", "old"}
     assert list_problems(server).isdisjoint({"proxy", "plain/proxy"})
     eventually(lambda: "its mount of /proc" in server.sampan("status", check=False).stdout)

@@ -94,14 +94,14 @@ def test_killed_daemon_leaves_nothing_of_a_build(file_engine, begin, put, inspec
     assert engine.docker("build", "-q", put(FINE, {"big": ""})).stdout.startswith("sha256:")
 
 
-def test_client_that_leaves_ends_all_stages(file_engine, begin):
+def test_a_client_disconnect_cancels_all_stages(file_engine, begin):
     with while_running(file_engine, begin) as client:
         client.kill()
     check_gone(file_engine, SLEEP)
     check_whole(file_engine)
 
 
-def test_a_cancelled_step_ends_although_its_runtime_does_not_know_it(put, tmp_path):
+def test_a_cancelled_step_stops_even_if_it_is_unknown_to_the_runtime(put, tmp_path):
     """crun registers a container late, and until then its `delete` finds nothing."""
     runtime = tmp_path / "forgetful"
     runtime.write_text('#!/bin/sh\ncase " $* " in *" delete "*) exit;; esac\nexec crun "$@"\n')
@@ -127,7 +127,7 @@ STEPS = {
 }
 
 
-def test_full_disk_is_told_and_leaves_nothing(put):
+def test_a_full_disk_is_reported_and_leaves_nothing(put):
     put("", {"half": os.urandom(20 * MIB)})
     with engine_on_small_disk(size_mib=48) as engine:
         for what, step in STEPS.items():
@@ -144,7 +144,7 @@ def test_full_disk_is_told_and_leaves_nothing(put):
         assert engine.docker("build", "-q", put(FINE)).stdout.startswith("sha256:")
 
 
-def test_a_file_that_the_host_holds_open_doesnt_end_the_build(engine, put, shown):
+def test_a_file_held_open_on_the_host_does_not_fail_the_build(engine, put, shown):
     """Other programs read the files of a step: backup, virus scanner, updatedb."""
     step = "RUN mkdir /read && until [ -e /read/go ]; do usleep 20000; done"
     client = engine.client("build", "-t", "t-held", put(f"FROM busybox\n{step}\nCOPY . /copied"))

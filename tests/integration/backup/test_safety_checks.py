@@ -31,7 +31,7 @@ def list_names(folder):
     return sorted(str(path.relative_to(folder)) for path in folder.rglob("*"))
 
 
-def test_a_restore_refuses_a_link_that_the_backup_did_not_have(engine, tmp_path):
+def test_a_restore_refuses_a_symlink_that_the_backup_did_not_have(engine, tmp_path):
     site = tmp_path / "wp"
     uploads = site / "html/uploads"
     pages = {f"html/{number}.php": "page" for number in range(9)}
@@ -67,7 +67,7 @@ def test_a_restore_refuses_a_link_that_the_backup_did_not_have(engine, tmp_path)
     assert list_names(tmp_path / "payroll") == ["salaries"]
 
 
-def test_a_project_file_that_a_container_leads_elsewhere_is_not_saved(engine, tmp_path):
+def test_a_project_file_that_a_container_symlinks_elsewhere_is_not_saved(engine, tmp_path):
     site = tmp_path / "site"
     write_files(tmp_path, {"shadow": "secret", "site/own.conf": "A=1"})
     engine.sampan(*write_project(site, {"app": {**IDLE, "volumes": [".:/app"]}}), "up", "-d")
@@ -81,7 +81,7 @@ def test_a_project_file_that_a_container_leads_elsewhere_is_not_saved(engine, tm
     engine.sampan(*copy)
 
 
-def test_no_copy_lies_in_a_disk_that_a_container_mounts_whole(engine, tmp_path):
+def test_no_copy_is_stored_on_a_disk_that_a_container_mounts_entirely(engine, tmp_path):
     with mounted_disk(tmp_path / "disk") as disk:
         write_files(disk, {"photos/a.jpg": "picture", "photos/b.jpg": "other"})
         engine.start_idle("app", f"-v{disk}:/data")
@@ -121,7 +121,7 @@ def test_the_copies_of_a_restore_test_do_not_reach_the_host_by_ipv6(tmp_path):
             listener.accept()[0].close()
 
 
-def test_another_engine_s_backups_in_the_repository_stay(engine, tmp_path):
+def test_backups_of_another_engine_in_the_repository_are_retained(engine, tmp_path):
     tags = "sampan=index,parts=,serial=1,volumes=1,containers=1,size=4,problems=0"
     words = ("backup", "--host", "sampan-other", "--tag", tags, "--stdin")
     run_restic(tmp_path / "repository", *words, stdin=b"{}")
@@ -171,7 +171,7 @@ def test_nothing_is_replaced_under_a_running_writer(engine, tmp_path):
     assert rows == "new\nnew\n"
 
 
-def test_a_restore_has_its_place_alone_while_it_fetches(engine, tmp_path):
+def test_a_restore_has_an_exclusive_claim_on_its_volume_while_it_fetches(engine, tmp_path):
     engine.run_script("echo saved > /pg/rows", "-vpgv:/pg")
     engine.sampan("backup")
     answers = []
@@ -186,7 +186,7 @@ def test_a_restore_has_its_place_alone_while_it_fetches(engine, tmp_path):
     assert "is being restored" in "".join(answers)
 
 
-def test_nothing_is_replaced_under_a_program_of_the_host(engine):
+def test_data_in_use_by_a_host_process_is_not_replaced(engine):
     engine.docker("run", "--name=once", "-v", "books:/d", BUSYBOX, "touch", "/d/ledger")
     engine.sampan("backup")
     engine.sampan("volume", "snapshot", "books", "early")
@@ -196,7 +196,7 @@ def test_nothing_is_replaced_under_a_program_of_the_host(engine):
     engine.sampan("restore", "--replace", "books")
 
 
-def test_a_prune_spares_the_volumes_that_a_restore_has_brought_back(tmp_path):
+def test_prune_skips_restored_volumes(tmp_path):
     engine = Engine()
     points = StoppingPoints(engine.home)
     engine.program = points.program

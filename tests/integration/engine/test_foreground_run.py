@@ -23,7 +23,7 @@ def staying(engine, *words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE):
             process.kill()
 
 
-def test_signals_go_to_the_program(engine):
+def test_signals_are_forwarded_to_the_container(engine):
     with staying(engine, "--rm", BUSYBOX, "sh", "-c", TRAPPING) as client:
         assert client.stdout.readline() == b"ready\n"
         client.send_signal(signal.SIGUSR1)
@@ -38,7 +38,7 @@ def test_a_killed_client_leaves_the_container_running(engine, cleaned):
     assert engine.docker("ps", "--format", "{{.Names}}").stdout == "left\n"
 
 
-def test_the_detach_keys_leave_a_terminal(engine, cleaned):
+def test_the_detach_keys_detach_from_a_terminal(engine, cleaned):
     ours, theirs = pty.openpty()
     with staying(engine, "-it", "--name", "term", BUSYBOX, stdin=theirs, stdout=theirs) as client:
         os.write(ours, b"echo $((40 + 2))\r")

@@ -40,7 +40,7 @@ def others(swarm, lost):
     return [node for node in swarm.managers if node is not lost]
 
 
-def test_a_killed_leader_is_replaced_and_comes_back(swarm):
+def test_a_killed_leader_is_replaced_and_rejoins(swarm):
     lost = until(lambda: swarm.leader(swarm.managers))
     left = others(swarm, lost)
     before = swarm.containers(lost, "web")
@@ -72,7 +72,7 @@ def test_the_nodes_of_a_manager_whose_etcd_is_paused_get_new_tasks(swarm):
 
 
 @pytest.mark.parametrize("leads", [True, False], ids=["the leader", "another"])
-def test_without_one_of_three_everything_works_and_nothing_wrong_stays_behind(swarm, leads):
+def test_with_one_of_three_managers_down_everything_works_without_stale_state(swarm, leads):
     leader = until(lambda: swarm.leader(swarm.managers))
     lost = leader if leads else others(swarm, leader)[0]
     near, at = others(swarm, lost)
@@ -104,7 +104,7 @@ def test_without_one_of_three_everything_works_and_nothing_wrong_stays_behind(sw
     at.docker("service", "rm", "turn")
 
 
-def test_without_two_of_three_tasks_run_on_and_force_mends(swarm):
+def test_with_two_of_three_managers_down_tasks_run_and_force_new_cluster_recovers(swarm):
     """The last: two managers are workers afterwards, and have to join anew."""
     left, *lost = swarm.managers
     before = [swarm.containers(node, "web") for node in swarm.nodes]

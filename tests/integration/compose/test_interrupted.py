@@ -100,7 +100,7 @@ def broken(project, program, moment, tmp_path):
 
 @pytest.mark.parametrize("program", PROGRAMS)
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_the_next_up_ends_what_was_begun(broken):
+def test_the_next_up_finishes_an_interrupted_up(broken):
     """Begun by either program, ended by ours: one container, running, with its anonymous volume."""
     broken.run("up", "-d", "-t", "0")
     (left,) = broken.list("containers/json")
@@ -113,6 +113,6 @@ def test_the_next_up_ends_what_was_begun(broken):
 
 @pytest.mark.parametrize("program", ["docker compose"])
 @pytest.mark.parametrize("moment", MOMENTS)
-def test_down_takes_all_that_is_left(broken):
+def test_down_removes_all_leftovers(broken):
     broken.run("down", "-t", "0")
     assert broken.list("containers/json") == broken.list("networks") == []

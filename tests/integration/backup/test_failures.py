@@ -44,7 +44,7 @@ def read_status(engine):
     return engine.call("GET", "/backups/status")
 
 
-def test_labels_of_an_image_steer_nothing(engine, tmp_path):
+def test_image_labels_do_not_affect_backups(engine, tmp_path):
     labels = "org.sampan.backup.trial=x org.sampan.backup=false org.sampan.backup.dump=false "
     labels += "com.docker.swarm.task.id=x org.sampan.backup.exclude=/data"
     write_files(tmp_path, {"app/Dockerfile": f"FROM {BUSYBOX}\nLABEL {labels}\nVOLUME /data"})
@@ -56,7 +56,7 @@ def test_labels_of_an_image_steer_nothing(engine, tmp_path):
     assert engine.docker("exec", "app", "ls", "/data").stdout == "file\n"
 
 
-def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
+def test_a_large_directory_is_skipped_until_it_is_included_or_excluded(engine, tmp_path):
     media = tmp_path / "media"
     conf = tmp_path / "conf"
     since = time.time()
@@ -130,7 +130,7 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     assert read_status(engine)["unsaved"][0]["is_excluded"]
 
 
-def test_a_project_or_a_file_comes_back_alone_and_what_gives_way_is_kept(engine, tmp_path):
+def test_a_single_project_or_file_is_restored_and_replaced_data_is_kept(engine, tmp_path):
     blog = tmp_path / "blog"
     sampan = engine.sampan
     write_files(blog, {"data/a.jpg": "picture", "data/.gitkeep": "", "db/rows": "many rows"})
@@ -186,7 +186,7 @@ def test_data_on_a_disk_of_its_own_is_restored_there(engine, tmp_path):
     )
 
 
-def test_a_repository_above_the_data_is_refused(engine, tmp_path):
+def test_a_repository_in_a_parent_directory_of_the_data_is_refused(engine, tmp_path):
     write_files(tmp_path, {"alice/shop/file": "text"})
     engine.start_idle("app", f"-v{tmp_path}/alice/shop:/shop")
     for folder in (engine.home, tmp_path / "alice"):
@@ -194,7 +194,7 @@ def test_a_repository_above_the_data_is_refused(engine, tmp_path):
         assert not (folder / "keys").exists()
 
 
-def test_a_repository_that_is_away_is_not_made_anew(engine, tmp_path):
+def test_an_unavailable_repository_is_not_initialized_again(engine, tmp_path):
     (tmp_path / "repository").rename(tmp_path / "away")
     refuse(engine.sampan, "backup")
     assert "the last backup failed: " in refuse(engine.sampan, "backup", "ls")
@@ -214,7 +214,7 @@ def test_a_file_that_restic_leaves_out_makes_the_backup_incomplete(engine, tmp_p
     assert "volume rows: restic has saved 2 of its 3 files and directories" in said
 
 
-def test_a_path_that_is_not_utf8_costs_only_itself(engine, tmp_path):
+def test_a_non_utf8_path_does_not_affect_other_paths(engine, tmp_path):
     (folder := tmp_path / os.fsdecode(b"caf\xe9")).mkdir()
     (tmp_path / "link").symlink_to(folder)
     engine.start_idle("odd", "-v", f"{tmp_path}/link:/odd", "-v", "plain:/plain")
@@ -224,7 +224,7 @@ def test_a_path_that_is_not_utf8_costs_only_itself(engine, tmp_path):
     engine.sampan("backup", "--exclude", tmp_path / "link")
 
 
-def test_a_lasting_fault_costs_neither_the_others_nor_the_last_good_backup(engine, tmp_path):
+def test_a_persistent_failure_affects_neither_other_data_nor_the_last_good_backup(engine, tmp_path):
     def measure():
         return sum(path.stat().st_size for path in tmp_path.glob("repository/data/*/*"))
 
@@ -249,7 +249,7 @@ def test_a_lasting_fault_costs_neither_the_others_nor_the_last_good_backup(engin
     remove_tree(next(nested.glob("d*")))
 
 
-def test_a_pause_that_takes_too_long_costs_only_its_project(engine):
+def test_a_pause_timeout_affects_only_its_project(engine):
     start_script(engine.docker, "busy", "while sleep 0.02; do echo >> /d/n; done", "-vbusy:/d")
     engine.run_script("echo text > /d/file", "-vcalm:/d")
     engine.sampan("job", "create", "--schedule", "0 0 1 1 *", "-vbusy:/d", "sum", BUSYBOX, "true")
@@ -264,12 +264,12 @@ def test_a_pause_that_takes_too_long_costs_only_its_project(engine):
     assert engine.run_script("cat /d/file", "-vcalm:/d").stdout == "text\n"
 
 
-def test_a_dump_whose_writer_stays_in_the_background_is_not_complete(engine):
+def test_a_dump_whose_writer_keeps_running_in_the_background_is_incomplete(engine):
     engine.start_idle("db", "-vrows:/d", "-l", "org.sampan.backup.dump=echo a; sleep 999 &")
     assert "in the background may still write" in refuse(engine.sampan, "backup")
 
 
-def test_a_dump_that_hangs_is_ended(engine):
+def test_a_hanging_dump_is_terminated(engine):
     def list_processes():
         return engine.docker("top", "db").stdout
 
@@ -351,7 +351,7 @@ def test_a_backup_of_the_first_release_keeps_parents_and_repeats_no_run(engine, 
     assert (describe_files(home), list_states(engine)) == (saved, {"web": "running"})
 
 
-def test_what_does_not_fit_is_refused_before_it_empties_the_trash(tmp_path):
+def test_data_that_does_not_fit_is_refused_before_the_trash_is_emptied(tmp_path):
     with engine_on_small_disk(size_mib=400) as engine:
         engine.run_script(
             "head -c 90000000 /dev/zero > /d/big; touch /o/file", "-vbig:/d", "-voops:/o"

@@ -31,7 +31,7 @@ def list_problems(server):
     return json.dumps(server.call("GET", "/sampan/status")["Problems"])
 
 
-def test_a_file_counts_in_any_spelling_and_one_of_no_domain_is_a_problem(server):
+def test_a_site_file_applies_in_any_spelling_and_one_without_a_domain_is_a_problem(server):
     for name in ("Admin.Test.CADDY", "Bücher.test.caddy", "XN--mller-kva.test.caddy"):
         (server.folder / name).write_text(GUARD)
     for name in ("admn.test.caddy", "open.test.caddy.bak"):
@@ -50,7 +50,7 @@ def test_a_file_counts_in_any_spelling_and_one_of_no_domain_is_a_problem(server)
     eventually(lambda: "admn.test" not in list_problems(server))
 
 
-def test_a_misnamed_file_closes_its_site(server):
+def test_a_misnamed_file_blocks_its_site(server):
     for name in ("adm.caddy", "b.test", "c.test.caddy.txt", "d.test.caddy", "D.test.caddy"):
         (server.folder / name).write_text(GUARD)
     run_site(server, "adm", "a.test")
@@ -62,7 +62,7 @@ def test_a_misnamed_file_closes_its_site(server):
     assert "are for the same domain" in server.describe("d.test")["Error"]
 
 
-def test_a_file_in_a_subfolder_closes_its_site(server):
+def test_a_file_in_a_subdirectory_blocks_its_site(server):
     files = ("sub/deep/a.test.caddy", "B.test/Caddyfile", "old.bak/e.test.caddy", "sub/note")
     for name in (*files, "common/guard"):
         (server.folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -78,7 +78,7 @@ def test_a_file_in_a_subfolder_closes_its_site(server):
     assert "common/guard" not in list_problems(server)
 
 
-def test_a_refused_file_closes_its_site_unless_an_earlier_one_was_valid(either):
+def test_a_refused_file_blocks_its_site_unless_an_earlier_version_was_valid(either):
     run_site(either, "site", "shop.test")
     either.await_page("shop.test", "site")
     snippet = either.folder / "shop.test.caddy"
@@ -104,7 +104,7 @@ def test_a_refused_file_closes_its_site_unless_an_earlier_one_was_valid(either):
         either.folder.mkdir()
 
 
-def test_a_stopped_site_never_leads_to_whoever_takes_its_port(server):
+def test_a_stopped_site_is_never_routed_to_a_process_that_reuses_its_port(server):
     run_site(server, "blog", "blog.test:3000", "--network=host", "-e", "PORT=3000")
     run_site(server, "shop", "shop.test")
     server.await_page("blog.test", "blog")
@@ -118,7 +118,7 @@ def test_a_stopped_site_never_leads_to_whoever_takes_its_port(server):
         assert UNAVAILABLE in page
 
 
-def test_a_site_that_ends_without_a_daemon_leads_to_nobody_else(server):
+def test_a_site_that_exits_while_the_daemon_is_down_is_not_routed_elsewhere(server):
     run_site(server, "blog", "blog.test:3000", "--network=host", "-e", "PORT=3000")
     server.await_page("blog.test", "blog")
     pid = server.inspect("blog")["State"]["Pid"]
@@ -134,7 +134,7 @@ def test_a_site_that_ends_without_a_daemon_leads_to_nobody_else(server):
         connection.close()
 
 
-def test_a_name_that_caddy_refuses_costs_only_its_own_site(either):
+def test_a_domain_that_caddy_refuses_affects_only_its_own_site(either):
     run_site(either, "cut", "xn--0.example.com, shop.test")
     either.await_page("shop.test", "cut")
     run_site(either, "later", "later.test")
@@ -147,7 +147,7 @@ def test_a_name_that_caddy_refuses_costs_only_its_own_site(either):
     eventually(lambda: "xn--0.example.com can't be served" in list_problems(either))
 
 
-def test_a_file_that_fails_only_when_it_runs_costs_only_its_own_site(either):
+def test_a_file_that_fails_only_at_runtime_affects_only_its_own_site(either):
     run_site(either, "site", "shop.test, odd.test")
     for name in ("shop.test", "odd.test"):  # each gets a certificate of its own
         either.await_page(name, "site")
@@ -175,7 +175,7 @@ def test_a_localhost_site_answers_only_this_machine(either):
         assert either.fetch("app.internal", headers={"Host": unknown})[0] == 421
 
 
-def test_a_guard_that_a_later_block_passes_is_a_problem_and_a_clone_names_the_file(server):
+def test_a_bypassed_restriction_is_a_problem_and_a_clone_names_the_file(server):
     strangers = "@strangers not remote_ip 127.0.0.1\n"
     files = 'handle /files/* {\nrespond "files"\n}\n'
     snippet = server.folder / "shop.test.caddy"

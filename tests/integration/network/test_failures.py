@@ -117,7 +117,7 @@ async def test_creating_a_network(arena, faults):
     assert await faults.fail_everywhere(attempt, undo, partial(read_facts, arena)) > 8
 
 
-async def test_a_bridge_of_somebody_else_gets_back_what_it_had(arena, faults):
+async def test_a_foreign_bridge_is_restored_to_its_previous_state(arena, faults):
     with Netlink() as netlink:
         netlink.execute(rtmessages.create_bridge(BRIDGE))
 
