@@ -59,7 +59,7 @@ class DashboardSite:
         self._prefix = f"/{secrets.token_hex(6)}/"
         self._allowed_hosts = {"localhost", host.lower()}
         self._templates = make_environment(_PACKAGE)
-        self._templates.globals |= {"charts": charts, "services": rows, "wording": formatting}
+        self._templates.globals |= {"charts": charts, "services": rows, "formatting": formatting}
         self._templates.globals["program"] = join_command(["sampan", *engine_options])
         self._templates.tests["failure"] = lambda part: isinstance(part, SampanError)
         self._templates.filters |= {
