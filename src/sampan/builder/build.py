@@ -57,8 +57,9 @@ class Builder(StoreUser, kw_only=True):
     ) -> ImageState:
         """Build the target stage, and return its image.
 
-        `scratch` is an empty directory for this build. All cacheable steps are appended
-        to `steps`.
+        `scratch` is an empty directory for this build. All cacheable steps are appended to `steps`.
+        The image is squashed if requested; otherwise `inline_cache` or BUILDKIT_INLINE_CACHE embeds
+        its steps.
         """
         async with self.open_solver(spec, downloader=downloader, scratch=scratch) as (
             tools,
@@ -78,7 +79,11 @@ class Builder(StoreUser, kw_only=True):
     async def open_solver(
         self, spec: BuildSpec, *, downloader: Downloader, scratch: Path
     ) -> AsyncIterator[tuple[StepTools, Solver]]:
-        """Yield the tools and the solver of one build; record its steps in the cache at the end."""
+        """Yield the tools and the solver of one build; record its steps in the cache at the end.
+
+        Steps are recorded after a failure too. Meanwhile, holds a lease and an executor session,
+        and marks the build as running in the cache.
+        """
         async with AsyncExitStack() as stack:
             lease = stack.enter_context(self.leases.hold())
             stack.enter_context(self.cache.track_build())
@@ -109,7 +114,10 @@ class Builder(StoreUser, kw_only=True):
                 await run_shielded(solver.save, what="build cache")
 
     def _add_inline_cache(self, state: ImageState, steps: Sequence[SolvedStep]) -> ImageState:
-        """Store a copy of the image with its own steps in its config, and return it."""
+        """Store and return a copy of the image with its own steps in its config.
+
+        A state without an image is returned unchanged.
+        """
         image = state.image
         if image is None:
             return state

@@ -64,7 +64,10 @@ class BadEpoch(InvalidArgument):
 
 
 def parse_epoch_ns(build_args: Mapping[str, str | None]) -> int | None:
-    """Return SOURCE_DATE_EPOCH of the build arguments, or None if it isn't set. Raises BadEpoch."""
+    """Return SOURCE_DATE_EPOCH in nanoseconds, or None if it is unset or empty.
+
+    Raises BadEpoch unless it is a whole number of seconds, at most the end of the year 9999.
+    """
     text = build_args.get(EPOCH_ARGUMENT)
     if not text:
         return None

@@ -1,7 +1,7 @@
 """`sampan daemon --detach`: starts the engine in the background and waits until it is ready.
 
 The background process reports readiness to the parent through systemd's notify protocol. It logs to
-`daemon.log_path` in the data root.
+`daemon.log` in the data root.
 """
 
 import logging
@@ -44,7 +44,8 @@ def _open_log(path: Path) -> BinaryIO:
 def detach(data_root: Path) -> int | None:
     """Fork a background process; return None in it, and the command's exit status in this one.
 
-    The parent waits until the engine is ready, or prints the log of its failed start.
+    The child gets its own session and writes its output to daemon.log, which is rotated first if
+    oversized. The parent prints the PID once the engine is ready, or the log of its failed start.
     """
     log_path = data_root / "daemon.log"
     data_root.mkdir(mode=0o700, parents=True, exist_ok=True)

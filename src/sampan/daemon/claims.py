@@ -79,7 +79,11 @@ class PidfileTaken(Conflict):
 
 
 def check_data_root(instance: Instance) -> None:
-    """Raise ForeignDirectory if a first start would restrict and empty an unrelated directory."""
+    """Raise ForeignDirectory if a first start would restrict and empty an unrelated directory.
+
+    That is the case if the root has neither lock nor database, and a directory that startup sweeps
+    has entries other than `lost+found`.
+    """
     if instance.lock.exists() or instance.database.exists():
         return
     for name in _SWEPT_DIRECTORIES:

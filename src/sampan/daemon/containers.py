@@ -225,7 +225,7 @@ class ContainerWiring:
         )
 
     async def restore(self) -> None:
-        """Restore the previous daemon's containers, and recover interrupted replacements."""
+        """Load the retained tags, restore the containers, and recover interrupted updates."""
         await self.kept_tags.load()
         await self.restorer.restore()
         if self._core.containers.list_hidden():
@@ -377,6 +377,7 @@ class ContainerWiring:
 
     @cached_property
     def additions(self) -> SpecAdditions:
+        """Return the source of spec additions: runtimes, CDI, time namespaces if available."""
         config = self._core.config
         return SpecAdditions(
             runtimes=self._mechanisms.runtimes,
@@ -410,6 +411,7 @@ class ContainerWiring:
         )
 
     def make_routes(self) -> list[EngineRoute]:
+        """Return the routes for container lifecycle, batch start, run, inspection, I/O and exec."""
         shared = self._shared
         operations = self.lifecycle
         creator = operations.creator
@@ -444,7 +446,11 @@ class ContainerWiring:
 
 
 def _read_defaults(config: DaemonConfig, mechanisms: Mechanisms) -> Defaults:
-    """Return the settings that containers get unless they override them."""
+    """Return the settings that containers get unless they override them.
+
+    The cgroup namespace is private by default only on cgroup v2; on v1, privileged containers get
+    the host's. Raises InvalidArgument for a bad seccomp profile.
+    """
     defaults = runtime_defaults()
     is_cgroup_v2 = mechanisms.layout.docker_version == "2"
     cgroupns = config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
@@ -465,7 +471,10 @@ def _read_defaults(config: DaemonConfig, mechanisms: Mechanisms) -> Defaults:
 
 
 def _read_security_options(config: DaemonConfig) -> tuple[str, ...]:
-    """Return the default security options. Raises InvalidArgument for a bad seccomp profile."""
+    """Return the default options `no-new-privileges` and `seccomp=...`, where configured.
+
+    A profile's file is read and inlined. Raises InvalidArgument if it is unreadable or invalid.
+    """
     options = ["no-new-privileges"] if config.no_new_privileges else []
     profile = config.seccomp_profile
     if profile == "unconfined":

@@ -26,9 +26,9 @@ from sampan.volumes.store import VolumeStore
 
 
 def open_storage(instance: Instance, workers: Workers) -> Storage:
-    """Open the stores, and clean up the previous daemon's incomplete writes. Blocks.
+    """Create the root directories, open the stores, and clean up incomplete writes.
 
-    Nothing else may use the data root yet: files that no record names are removed.
+    Blocks. Nothing else may use the data root yet: files that no record names are removed.
     """
     for path in (instance.data_root, instance.containers, instance.temporary):
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -131,7 +131,11 @@ async def make_core(
 
 
 def count_objects(registry: ContainerRegistry, images: ImageStore) -> ObjectCounts:
-    """Count containers and images for /info. An image for several platforms counts once."""
+    """Count containers and images for /info.
+
+    An image for several platforms counts once. Hidden containers are included. Paused containers
+    don't count as running.
+    """
     states = [container.state for container in registry.list_all()]
     paused = sum(state.paused for state in states)
     running = sum(state.running for state in states)

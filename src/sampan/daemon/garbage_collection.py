@@ -31,7 +31,10 @@ MAX_CACHE_BYTES = 20_000_000_000
 
 
 async def collect_garbage(collector: GarbageCollector, workers: Workers) -> None:
-    """Remove unused blobs and snapshots once an hour, until cancelled."""
+    """Remove unused blobs and snapshots after a minute and then hourly, until cancelled.
+
+    Results and failures are logged.
+    """
 
     async def collect() -> None:
         result = await workers.run(collector.collect)
@@ -54,7 +57,10 @@ def choose_cache_limit(root: Path) -> int:
 
 
 async def collect_cache(cache_use: "BuildCacheUsage", rules: Sequence[CachePruneOptions]) -> None:
-    """Prune the build cache by each of `rules` in order, every ten minutes, until cancelled."""
+    """Prune the build cache by each of `rules` in order, every ten minutes, until cancelled.
+
+    The first run is after 30 s. Results and failures are logged.
+    """
 
     async def collect() -> None:
         for rule in rules:

@@ -45,6 +45,7 @@ def _find_certs_dir(config: DaemonConfig, environment: dict[str, str]) -> Path:
 
 
 def make_registry_settings(config: DaemonConfig, environment: dict[str, str]) -> RegistrySettings:
+    """Return the registry settings of the configuration, with the proxies of `environment`."""
     return RegistrySettings(
         insecure=config.insecure_registries,
         mirrors=config.registry_mirrors,

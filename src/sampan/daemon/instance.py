@@ -70,7 +70,10 @@ class Instance(Struct, frozen=True):
 
 
 def derive_instance(config: DaemonConfig) -> Instance:
-    """Return the paths, and the names of bridge, firewall table and cgroup, for a configuration."""
+    """Return the paths, and the names of bridge, firewall table and cgroup, for a configuration.
+
+    An existing data root has its symlinks resolved.
+    """
     data_root = config.data_root.absolute()
     if data_root.exists():
         data_root = data_root.resolve()

@@ -170,7 +170,10 @@ def _make_definitions(
 def _make_cluster_routes(
     swarm: LazySwarm, networks: LocalNetworks, containers: ContainerWiring
 ) -> list[EngineRoute]:
-    """Return the routes that must see the changes made through other managers."""
+    """Return the network and swarm routes, which first refresh the swarm's state.
+
+    They must see the changes made through other managers.
+    """
     network_routes = make_network_routes(swarm.wrap_networks(networks), containers.service_verbs)
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]
     swarm_routes += make_swarm_file_routes(swarm)
@@ -225,7 +228,10 @@ def _make_coverage(
 
 
 def _list_security_settings(config: DaemonConfig) -> dict[str, str]:
-    """Return the daemon's security settings that container configurations do not record."""
+    """Return the daemon's security settings that container configurations do not record.
+
+    Maps daemon.json keys to values. Omits default values and an unconfined seccomp profile.
+    """
     security_settings = {}
     if config.publish_mode == "firewall":
         security_settings["publish-mode"] = "firewall"
@@ -268,6 +274,7 @@ def _start_recorder(
 
 
 def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
+    """Return GET (export) and POST (create) of /sampan/definitions."""
     create = with_body(EngineDefinitions, lambda _call, definitions: service.create(definitions))
     return [
         json_route("GET /sampan/definitions", lambda call: service.export(call.texts("container"))),
@@ -298,7 +305,7 @@ async def _start_trash(
     swarm: LazySwarm,
     recorder: Recorder,
 ) -> list[EngineRoute]:
-    """Start sweeping the trash, and return its routes."""
+    """Recover the trash, start sweeping it, and return its routes with the prune preview."""
     remover = containers.lifecycle.remover
     operations = TrashService(
         **core.shared,

@@ -57,7 +57,10 @@ def add_scheme(host: str) -> str:
 
 
 def split_address(address: str, *, default_port: int = PLAIN_PORT) -> tuple[str, str]:
-    """Split the part after `tcp://` into host and port; the default host is 127.0.0.1."""
+    """Split the part after `tcp://` into host and port, removing IPv6 brackets.
+
+    The defaults are 127.0.0.1 and `default_port`.
+    """
     host, colon, port = address.rpartition(":")
     if not colon or port.endswith("]"):
         host = address
@@ -97,7 +100,10 @@ def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_
 
 
 def list_unix_socket_paths(hosts: tuple[str, ...]) -> tuple[Path, ...]:
-    """Return the paths of the unix sockets among `hosts`, which must be open already."""
+    """Return the paths of the unix sockets among `hosts`, including those passed for `fd://`.
+
+    The sockets must be open already.
+    """
     sockets = []
     for host in hosts:
         if host.startswith("unix://"):
@@ -111,7 +117,12 @@ def list_unix_socket_paths(hosts: tuple[str, ...]) -> tuple[Path, ...]:
 
 
 def _open_unix(path: Path, group: str) -> socket.socket:
-    """Listen on a unix socket that root and `group` may use, replacing a stale one."""
+    """Listen on a unix socket that root and `group` may use, replacing a stale one.
+
+    Creates the parent directories. A rootless engine's socket is private unless `group` is set.
+    Raises Conflict if it is in use, InvalidArgument for an unknown group, and Unavailable
+    otherwise.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     _remove_stale_socket(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -158,7 +169,10 @@ def _remove_stale_socket(path: Path) -> None:
 
 
 def _find_group_id(group: str, path: Path) -> int:
-    """Return the id of `group`; without one, that of `docker`, `sampan` or root."""
+    """Return the id of `group`, a name or a number; raise InvalidArgument if it is unknown.
+
+    Without `group`, returns the id of `docker` or `sampan`, or else logs a warning and returns 0.
+    """
     if group:
         if group.isdecimal():
             return int(group)

@@ -58,7 +58,12 @@ SETUP_HINT = "run `sampan setup` to see what is missing on this machine"
 
 
 def entry(arguments: list[str] | None = None) -> int:
-    """Run the daemon until a signal stops it. Returns the exit status."""
+    """Run the daemon until a signal stops it, and return the exit status.
+
+    `--help` and `--validate` only print, and `--detach` returns once the background process is
+    ready. Needs a 64-bit system, and either root or `--rootless` as another user. A bad command
+    line yields 125; other failures are printed or logged, and yield 1.
+    """
     args = sys.argv[1:] if arguments is None else arguments
     try:
         config = load_config(args)
@@ -103,7 +108,10 @@ def _report_config_error(error: SampanError) -> int:
 
 
 def _validate(config: DaemonConfig) -> int:
-    """Check the configuration against the host, without taking locks; return the exit status."""
+    """Check the configuration against the host, without taking locks; return the exit status.
+
+    Checks SELinux, TLS, the runtimes and userns-remap. Prints "configuration OK" or the error.
+    """
     from sampan.daemon.mechanisms import find_runtimes  # imports most of the engine
     from sampan.runtime import subids
 
@@ -120,7 +128,10 @@ def _validate(config: DaemonConfig) -> int:
 
 
 def _run(config: DaemonConfig, args: list[str]) -> None:
-    """Claim the roots, sockets and PID file, and serve until a signal stops the daemon."""
+    """Claim the roots, sockets and PID file, and serve until a signal stops the daemon.
+
+    First checks SELinux and TLS, and sets the process's umask, file limit, OOM score and proxies.
+    """
     instance = derive_instance(config)
     _check_selinux(config)
     tls.check_exposure(config)
@@ -207,7 +218,10 @@ class _ApiSockets(Struct, frozen=True):
 async def _serve(
     config: DaemonConfig, instance: Instance, api: _ApiSockets, args: list[str]
 ) -> None:
-    """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads with the flags `args`."""
+    """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads with the flags `args`.
+
+    Notifies systemd when it is ready and when it stops. Garbage collection is off during startup.
+    """
     # Startup objects are long-lived; scanning them takes seconds with a thousand containers.
     gc.disable()
     from sampan.daemon.wiring import Daemon  # imported once the locks are held

@@ -106,6 +106,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
 
 
 def _list_job_volumes(core: Core) -> set[str]:
+    """Return the names of the volumes that the stored jobs use. Blocks."""
     from sampan.engine.jobs.store import JobStore
     from sampan.engine.jobs.used_resources import list_job_volumes
 
@@ -151,6 +152,11 @@ def make_dns_settings(config: DaemonConfig) -> DnsDefaults:
 
 
 def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSettings:
+    """Translate the configuration and the instance's names into network settings.
+
+    Without `iptables`, masquerading and the firewall publish mode are off. A rootless engine uses
+    its own network namespace, and ignores the firewall publish mode.
+    """
     ids = read_privileges().ids
     return NetworkSettings(
         own_netns=instance.engine_netns if config.rootless else None,

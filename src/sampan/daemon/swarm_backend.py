@@ -78,7 +78,7 @@ class LazySwarm:
     # --- available without a swarm ----------------------------------------------------------------
 
     def get_info(self) -> SwarmInfo:
-        """Return this node's swarm status, as `/info` shows it."""
+        """Return this node's swarm status for `/info`; the default if the swarm isn't loaded."""
         return self._wiring.api.get_info() if self._wiring else SwarmInfo()
 
     def is_leaderless(self) -> bool:
@@ -95,12 +95,15 @@ class LazySwarm:
             await self._wiring.api.wait_for_manager()
 
     async def refresh(self) -> None:
-        """Wait until this manager's replica has all changes that any manager has confirmed."""
+        """Wait until this manager's replica has all changes that any manager has confirmed.
+
+        Does nothing if the swarm isn't loaded.
+        """
         if self._wiring is not None:
             await self._wiring.api.refresh()
 
     def list_job_images(self) -> list[str]:
-        """Return the images that nodes may fetch from this manager later.
+        """Return the images that nodes may fetch from this manager later; [] on other nodes.
 
         These are the images of scheduled services, and the image ids stored with any service.
         """
@@ -147,7 +150,7 @@ class LazySwarm:
         await (await self.ensure_loaded()).api.refresh()
 
     async def init(self, request: InitRequest) -> str:
-        """Create a swarm with this node as its manager, and return the node's id."""
+        """Check the privileges, create a swarm managed by this node, and return the node's id."""
         read_privileges().require(PrivilegedFeature.SWARM)
         return await (await self.ensure_loaded()).api.init(request)
 
@@ -190,6 +193,7 @@ class _ForwardingNetworks:
         return await self._get_backend().inspect(reference, scope=scope, verbose=verbose)
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
+        """Create a network, loading the swarm first if the network is swarm-scoped."""
         if is_swarm_scoped(request):
             await self._swarm.ensure_loaded()  # the swarm also produces the "not a manager" error
         return await self._get_backend().create(request)

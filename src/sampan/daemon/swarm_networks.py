@@ -48,6 +48,7 @@ class AllNetworks:
             return None
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]:
+        """List the matching networks; on a manager, swarm networks come first, from the store."""
         views = list(await self._local.list(filters))
         control = self._find_control()
         if control is None:
@@ -66,6 +67,11 @@ class AllNetworks:
     async def inspect(
         self, reference: str, *, scope: str = "", verbose: bool = False
     ) -> NetworkView:
+        """Describe a swarm network with its details, or else a local one.
+
+        `scope="local"` skips the swarm. With `scope="swarm"`, a manager reports a predefined node
+        network as swarm-scoped, with its name as the id.
+        """
         network = None if scope == "local" else await self._find_swarm_network(reference, scope)
         if network is not None:
             view = await self._make_swarm_view(network)
@@ -86,7 +92,8 @@ class AllNetworks:
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         """Create a local or swarm network.
 
-        Raises NetworkNameInUse if a swarm name exists locally.
+        For a swarm network, raises NetworkNameInUse if a local network has the name, and a client
+        error unless this node is a manager.
         """
         if not is_swarm_scoped(request):
             return await self._local.create(request)
@@ -101,6 +108,7 @@ class AllNetworks:
         return any(network.Name == name and network.Scope != SWARM_SCOPE for network in networks)
 
     async def remove(self, reference: str) -> None:
+        """Remove the swarm network with this reference, or else the local one."""
         network = await self._find_swarm_network(reference)
         if network is None:
             await self._local.remove(reference)
@@ -110,7 +118,7 @@ class AllNetworks:
     async def _find_swarm_network(self, text: str, scope: str = "") -> Network | None:
         """Return the swarm's network with this id, name or id prefix; None also on a worker.
 
-        Raises Ambiguous if this node had the name before another manager gave it to an overlay.
+        Without `scope`, raises AmbiguousReference if a local network has the same name.
         """
         control = self._find_control()
         with suppress(ObjectMissing):

@@ -108,7 +108,10 @@ class SwarmWiring:
 
 
 def _list_interfaces(instance: Instance) -> Sequence[HostInterface]:
-    """Return the interfaces by which other nodes could reach this one."""
+    """Return the interfaces that are up and have addresses, including loopback.
+
+    Omits this engine's own interfaces and the bridges of Docker, Sampan and libvirt.
+    """
     own_prefixes = (instance.veth_prefix, instance.overlay_prefix)
     with Netlink() as netlink:
         links = netlink.list_links()

@@ -68,9 +68,10 @@ class Certificates:
         return self._context
 
     def reload(self, config: DaemonConfig) -> None:
-        """Reload the certificates. On UnusableTls, the old certificates remain in use.
+        """Reload the certificates.
 
-        A reload can disable neither TLS nor client verification.
+        On UnusableTls, the old certificates remain in use. A configuration without TLS is ignored.
+        One that turns off client verification raises UnusableTls.
         """
         context = make_server_context(config)
         if context is None:
@@ -84,7 +85,10 @@ class Certificates:
 
 
 def make_server_context(config: DaemonConfig) -> ssl.SSLContext | None:
-    """Return the API's TLS context, or None if TLS is off. Raises UnusableTls."""
+    """Return the API's TLS context (TLS 1.2 or later), or None if TLS is off.
+
+    Requires client certificates with `tlsverify`. Raises UnusableTls.
+    """
     if not config.is_tls_enabled:
         return None
     directory = Path(os.environ.get("DOCKER_CERT_PATH") or Path.home() / ".docker")
@@ -115,7 +119,7 @@ def _load_key_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
 
 
 def _require_client_certs(context: ssl.SSLContext, ca_path: str) -> None:
-    """Require client certificates signed by the CA in the file `ca_path`."""
+    """Require client certificates signed by the CA in the file `ca_path`. Raises UnusableTls."""
     context.verify_mode = ssl.CERT_REQUIRED
     try:
         context.load_verify_locations(_check_readable(ca_path))
@@ -144,7 +148,10 @@ def _format_error(error: Exception) -> str:
 
 
 def list_warnings(config: DaemonConfig) -> tuple[str, ...]:
-    """Return the warnings of /info about TCP sockets that aren't protected."""
+    """Return a /info warning for each TCP host without TLS or without client certificates.
+
+    Loopback addresses are included.
+    """
     warnings = []
     for host in config.hosts:
         scheme, _, address = host.partition("://")

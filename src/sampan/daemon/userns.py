@@ -46,7 +46,8 @@ class InaccessibleDirectory(InvalidArgument):
 async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack) -> Remapping:
     """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
 
-    Registers their cleanup on `stack`. Raises the errors of `resolve_remap`, Unavailable,
+    Always removes a previous daemon's view first. Logs the containers that can't be remapped, and
+    registers the cleanup on `stack`. Raises the errors of `resolve_remap`, Unavailable,
     IdmapUnsupported and InaccessibleDirectory.
     """
     view = core.instance.exec_root / "shifted/snapshots"
@@ -71,7 +72,11 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
 
 
 def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
-    """Mount the snapshots with shifted owners at `view`; let containers' root reach its files."""
+    """Mount the snapshots with shifted owners at `view`, and register it with the snapshotter.
+
+    Gives the remapped root's group search access to the exec root's runtime directories. Raises
+    InaccessibleDirectory and IdmapUnsupported.
+    """
     exec_root = core.instance.exec_root
     snapshots = core.storage.snapshots
     _, gid = userns.ids.root

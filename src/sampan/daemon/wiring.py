@@ -103,7 +103,7 @@ class Daemon:
         await self._stack.aclose()
 
     async def _start(self, stack: AsyncExitStack) -> None:
-        """Open the stores, restore the containers and build the API; `stack` undoes it."""
+        """Restore the containers, and start the services and the API; `stack` undoes it."""
         config = self._config
         workers = Workers()
         storage = await workers.run(open_storage, self._instance, workers)
@@ -172,7 +172,7 @@ class Daemon:
         )
 
     async def finish_startup(self) -> None:
-        """Load the remaining components, start the swarm and add their routes. Idempotent."""
+        """Load the remaining components, start backups and the swarm, add routes. Idempotent."""
         if self._lazy is not None:
             return
         make_lazy = await self._core.workers.run(_import_lazy_wiring)

@@ -46,11 +46,16 @@ class LoadChart(Struct, frozen=True):
 
 
 def get_sign(fact: RecordedFact) -> str:
+    """Return the marker class of the fact's kind, or "plain"."""
     return _MARKER_CLASS_BY_KIND.get(fact.Kind, "plain")
 
 
 def choose_tone(story: SubjectTimeline) -> str:
-    """Return the colour of a timeline's banner: red only while a problem is open."""
+    """Return a banner's class: "fault" only for an open problem or related findings.
+
+    A resolved problem is "well" if it recovered or succeeded, else "end". Otherwise the headline's
+    marker class applies, with "busy" for a past failure and "end" for plain facts.
+    """
     if story.IsOpen or story.Related:
         return "fault"
     if story.Over:
@@ -117,13 +122,14 @@ def sum_requests(report: LoadReport) -> list[RequestPoint]:
 
 
 def _sum_points(time_s: int, points: Sequence[RequestPoint]) -> RequestPoint:
+    """Return one point with the summed counts and errors, and the weighted mean duration."""
     count = sum(point.Count for point in points)
     mean_ms = sum(point.Count * point.MeanMs for point in points) / count
     return RequestPoint(time_s, count, sum(point.Errors for point in points), mean_ms)
 
 
 def draw_requests(report: LoadReport, points: Sequence[RequestPoint]) -> list[LoadChart]:
-    """Return the charts of request and error rates, and of response time."""
+    """Return the charts of request and error rates, and of response time; [] without points."""
     if not points:
         return []
     total = _sum_points(0, points)
@@ -153,7 +159,7 @@ def draw_requests(report: LoadReport, points: Sequence[RequestPoint]) -> list[Lo
 
 
 def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart]:
-    """Return the CPU, memory and network charts."""
+    """Return the CPU, memory and network charts; [] without points."""
     if not points:
         return []
 
@@ -192,7 +198,10 @@ def _round_up(value: float, *, is_decimal: bool) -> float:
 
 
 def list_ticks(report: LoadReport) -> Iterator[tuple[float, str]]:
-    """Yield the positions and labels of the time axis ticks, in local time."""
+    """Yield the positions and labels of the time axis ticks, in local time.
+
+    Ticks are 10 minutes, 3 hours or 4 days apart, by span. Those within 2% of an edge are omitted.
+    """
     step_s, time_format = next(row[1:] for row in _TICKS if report.Until - report.Since < row[0])
     first_s = report.Since - (report.Since + time.localtime(report.Until).tm_gmtoff) % step_s
     for time_s in range(first_s, report.Until, step_s):
@@ -202,7 +211,10 @@ def list_ticks(report: LoadReport) -> Iterator[tuple[float, str]]:
 
 
 def group_marks(report: LoadReport, facts: list[RecordedFact]) -> dict[float, list[RecordedFact]]:
-    """Group deploys, exits and health changes by position, the most important first."""
+    """Group deploys, exits and health changes by position, the most important first.
+
+    Facts within 2% of the width share a mark. Facts outside the report are dropped.
+    """
     marks: dict[float, list[RecordedFact]] = {}
     visible = [
         fact

@@ -34,7 +34,10 @@ class DiskMeter:
             self._task = asyncio.create_task(self._measure())
 
     async def _measure(self) -> None:
-        """Update `sizes` or `failure`, and set when the next measurement is due."""
+        """Update `sizes` or `failure`, and set when the next measurement is due.
+
+        That is after 300 times its duration and at least ten minutes, or 30 s after a failure.
+        """
         start_s = time.monotonic()
         delay_s = _MIN_INTERVAL_S / 20
         try:

@@ -60,7 +60,12 @@ async def read_logs(
     *,
     is_long: bool = False,
 ) -> list[ShownLog]:
-    """Return the last lines with `search_text`: the containers', then each earlier run's."""
+    """Return the last lines with `search_text`: the containers', then each earlier run's.
+
+    The search is literal and case-insensitive. Each log has up to 200 lines, or 2,000 with
+    `is_long`. Errors become notes. An earlier run omits lines of the current log, and runs are
+    skipped once twice the limit is exceeded.
+    """
     pattern = re.compile(f"({re.escape(search_text)})", re.IGNORECASE) if search_text else None
     limit = _MAX_LINES if is_long else _DEFAULT_LINES
     logs = [await _read_current(engine, containers, pattern, limit)] if containers else []
@@ -88,7 +93,10 @@ async def _read_current(
     pattern: re.Pattern[str] | None,
     limit: int,
 ) -> ShownLog:
-    """Return the containers' last matching lines, merged by time; errors become notes."""
+    """Return the containers' last matching lines, merged by time; errors become notes.
+
+    Reads at most eight containers, and searches 5,000 lines in total. Notes state these limits.
+    """
     shown_containers = containers[:_MAX_REPLICAS]
     tail = _SEARCHED_LINES // len(shown_containers) if pattern else limit
     notes = [
@@ -141,7 +149,11 @@ def _split_lines(response: Response) -> Iterator[str]:
 def _select_lines(
     lines: Iterable[str], name: str, pattern: re.Pattern[str] | None, limit: int
 ) -> list[ShownLine]:
-    """Return the last matching lines, which begin with their times, as plain text."""
+    """Return the last `limit` matching lines, each of which begins with its timestamp.
+
+    Removes unprintable characters, cuts the text to 2,000 characters that include the match, splits
+    it at the matches, and flags lines that look like errors.
+    """
     split = (_UNPRINTABLE.sub("", line).partition(" ") for line in lines)
     selected = []
     for timestamp, _, text in deque(

@@ -23,7 +23,12 @@ _SORT_FIELDS = {"processor": "Cpu", "memory": "Memory"}
 async def show_overview(
     disk: DiskMeter, engine: EngineReader, query: Mapping[str, str]
 ) -> dict[str, object]:
-    """Return the overview's template values, and start a disk measurement if one is due."""
+    """Return the overview's template values, and start a disk measurement if one is due.
+
+    `q` filters the rows by subject, domain or image. `sort` orders them by CPU or memory; by
+    default they are grouped by project, problems first. A failed load or swarm request is
+    tolerated.
+    """
     subjects, host = await asyncio.gather(
         engine.read("/sampan/subjects", list[SubjectView]), engine.read("/info", Info)
     )

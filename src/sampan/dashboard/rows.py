@@ -86,6 +86,7 @@ def make_row(
 
 
 def _describe_state(container: SubjectContainer) -> str:
+    """Return the health or state; an exit is "stopped", "crashed" or "finished"."""
     if container.State == "running":
         return container.Health or "running"
     if container.State != "exited" or container.ExitCode is None:
@@ -96,7 +97,10 @@ def _describe_state(container: SubjectContainer) -> str:
 
 
 def split_image(image: str, label: str = "") -> tuple[str, str]:
-    """Return an image's short name and version: its tag, or its label if the tag has no number."""
+    """Return an image's short name and version: its tag, or `label` if the tag has no digit.
+
+    The version defaults to "latest". An image ID yields its 12-digit prefix and `label`.
+    """
     if image.startswith("sha256:"):
         return image[7:19], label
     name, _, tag = image.partition("@")[0].rpartition("/")[2].partition(":")

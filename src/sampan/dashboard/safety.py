@@ -37,7 +37,11 @@ class _BackupStatus(Struct, frozen=True):
 
 
 async def show_safety(engine: EngineReader, _query: Mapping[str, str]) -> dict[str, object]:
-    """Return the safety page's template values; a failed optional part is its SampanError."""
+    """Return the safety page's template values; a failed optional part is its SampanError.
+
+    The keys are `backups`, `updates`, `jobs`, `trash`, `today`, `days` (five weeks of backup runs
+    by date) and `snapshots` (pairs of volume and snapshot, newest first).
+    """
     snapshots, backups, updates, jobs, trash = await asyncio.gather(
         engine.read("/sampan/snapshots", dict[str, list[VolumeSnapshotView]]),
         attempt(engine.read("/backups/status", _BackupStatus)),

@@ -22,7 +22,9 @@ _MAX_RUNS = 20
 async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[str, object]:
     """Return the service page's template values.
 
-    Raises InvalidArgument for an invalid query or an expired log, and NotFound for an unknown name.
+    The query has `name`, and optionally `span`, `until`, `run` (a saved log), `q` (a search) and
+    `lines` (more lines). Raises InvalidArgument for an invalid query or an expired log, and
+    NotFound for an unknown name.
     """
     name = query.get("name", "")
     span = query.get("span", "")
@@ -79,6 +81,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
 
 
 def _index_open_problems(timeline: SubjectTimeline) -> dict[str, RecordedFact]:
+    """Return the related findings and the open headline, by subject."""
     problems = {problem.Subject: problem for problem in timeline.Related}
     if timeline.IsOpen and timeline.Headline:
         problems[timeline.Subject] = timeline.Headline
@@ -94,7 +97,10 @@ def _read_number(query: Mapping[str, str], name: str) -> int:
 
 
 def _collapse_crash_loops(facts: Sequence[RecordedFact]) -> list[RecordedFact | int]:
-    """Return the facts, newest first, with the middle of a crash loop replaced by a count."""
+    """Return the facts, newest first, with the middle of a crash loop replaced by a count.
+
+    A series of six or more such facts keeps its first two and last two.
+    """
     rows: list[RecordedFact | int] = []
     for is_loop, group in groupby(reversed(facts), lambda fact: fact.Kind in CRASH_LOOP_KINDS):
         grouped = list(group)

@@ -112,7 +112,11 @@ class DashboardSite:
             return False
 
     async def _serve_page(self, template: str, view: View, request: web.Request) -> web.Response:
-        """Render the view's page, or the error page if the view fails."""
+        """Render the view's page, or the error page if the view fails.
+
+        Empty query parameters are dropped. A SampanError yields 400, 403, 404 or else 503; any
+        other exception is logged and yields 500.
+        """
         query = {name: text for name, text in request.query.items() if text}
         try:
             return self._render(template, query, await view(self.engine, query), 200)
@@ -128,6 +132,11 @@ class DashboardSite:
     def _render(
         self, template: str, query: Mapping[str, str], values: Mapping[str, object], status: int
     ) -> web.Response:
+        """Return the template as HTML, with the security and no-store headers.
+
+        The template also gets `query`, `now`, `code`, and `link`, which returns a changed query
+        string.
+        """
         def link(**changes: object) -> str:
             return "?" + urlencode([pair for pair in {**query, **changes}.items() if pair[1]])
 

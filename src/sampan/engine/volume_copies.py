@@ -54,7 +54,11 @@ class CopyState:
 async def stream_copy_progress(
     work: Callable[[CopyState], Coroutine[Any, Any, str]],
 ) -> AsyncIterator[Progress]:
-    """Run a copy and yield its progress, then its result; closing the stream cancels it."""
+    """Run a copy and yield its progress, then its result; closing the stream cancels it.
+
+    Progress is yielded every 0.2 s once the total is known. The last message is `{"aux": {"Name":
+    ..., "Warnings": [...]}}`.
+    """
     progress = CopyState()
     task = asyncio.ensure_future(work(progress))
     try:
@@ -138,7 +142,8 @@ class VolumeCopier(ContainerOperation, kw_only=True):
     async def rollback(self, name: str, snapshot_name: str, progress: CopyState) -> str:
         """Restore a snapshot and return its name; keep the replaced data as `before-rollback`.
 
-        Raises NotFound, or an error from the claims if the volume is in use.
+        Publishes a `rollback` event. Raises NotFound, or an error from the claims if the volume is
+        in use.
         """
         async with self._hold_volume(name) as (volume, location):
             await self.workers.run(VolumeSnapshots(volume).get, snapshot_name)
@@ -147,7 +152,10 @@ class VolumeCopier(ContainerOperation, kw_only=True):
                 return await self.swap_in(name, snapshot_name, progress)
 
     async def swap_in(self, name: str, snapshot_name: str, progress: CopyState) -> str:
-        """Roll back a volume to which the caller has exclusive access; return the snapshot name."""
+        """Roll back a volume to which the caller has exclusive access; return the snapshot name.
+
+        Publishes a `rollback` event.
+        """
         async with self._hold_volume(name) as (volume, _), self._make_draft() as draft:
             snapshots = VolumeSnapshots(volume)
             snapshot = await self.workers.run(snapshots.get, snapshot_name)
@@ -159,7 +167,11 @@ class VolumeCopier(ContainerOperation, kw_only=True):
     async def clone(
         self, name: str, new_name: str, progress: CopyState, *, pause: bool, snapshot: str
     ) -> str:
-        """Make a new volume with the content of a volume, or of one of its snapshots."""
+        """Copy a volume, or one of its snapshots, to a new volume and return `new_name`.
+
+        Labels aren't copied. `pause` pauses the writers. Fails before copying if the name is
+        invalid or taken.
+        """
         check_name(new_name)
         await self.workers.run(self.volumes.store.check_name_available, new_name)
         async with self._claim_for_copy(name) as (volume, location), self._make_draft() as draft:
@@ -183,7 +195,10 @@ class VolumeCopier(ContainerOperation, kw_only=True):
                     yield chunk
 
     async def import_archive(self, name: str, archive: AsyncIterator[bytes]) -> None:
-        """Fill a new or empty volume from a tar, atomically. Raises Conflict if it isn't empty."""
+        """Fill a new or empty volume from a tar, atomically.
+
+        Raises Conflict if the volume isn't empty, or an error from the claims if it is in use.
+        """
         check_name(name)
         async with self._make_draft() as draft, AsyncExitStack() as stack:
             volume = None
@@ -201,12 +216,14 @@ class VolumeCopier(ContainerOperation, kw_only=True):
                     await self.workers.run(VolumeSnapshots(volume).exchange, draft)
 
     async def _check_empty(self, volume: LocalVolume) -> None:
+        """Raise Conflict if the volume contains any entry."""
         if await self.workers.run(lambda: any(volume.mountpoint.iterdir())):
             raise Conflict(
                 f"volume {volume.name} isn't empty", hint="remove it, or specify a new volume"
             )
 
     async def _create(self, name: str, draft: Path) -> None:
+        """Turn a draft into a new local volume without labels, and publish `create`."""
         mountpoint = self.volumes.store.mountpoint(name)
         await self.volumes.adopt(LocalVolume(name, "local", mountpoint, gotime.now_ns()), draft)
 
@@ -257,7 +274,8 @@ class VolumeCopier(ContainerOperation, kw_only=True):
     ) -> None:
         """Copy a tree into a draft while the writers of `locations_to_pause` are paused; sync it.
 
-        Raises NoSpace.
+        Updates `progress`, and evicts trash entries if the disk fills. Raises NoSpace and
+        Cancelled.
         """
         progress.total_bytes = await self.workers.run(self._check_free_space, source, draft)
         async with self.claims.freeze_writers_checked(locations_to_pause):
@@ -279,5 +297,6 @@ class VolumeCopier(ContainerOperation, kw_only=True):
 
 
 def _copy_tree(source: Path, draft: Path, progress: CopyState) -> None:
+    """Copy `source` into the draft's `_data`, counting progress from zero. Blocks."""
     progress.done_bytes = 0
     TreeCopy(source, draft / DATA_DIRECTORY, progress.add_bytes).run()

@@ -81,7 +81,8 @@ class Volumes(Collaborator, kw_only=True):
     async def ensure(self, name: str | None, **settings: Unpack[VolumeSettings]) -> LocalVolume:
         """Return the named volume, created if needed; without a name a new anonymous one.
 
-        An anonymous volume is removed with the container `owner`, even if that is never committed.
+        Publishes `create` for a new volume. An anonymous volume is removed with the container
+        `owner`, even if that is never committed.
         """
         async with self._locks.hold(name) if name else nullcontext():  # no removal is underway
             volume, is_new = await self.workers.run(self.store.create, name, **settings)
@@ -93,6 +94,7 @@ class Volumes(Collaborator, kw_only=True):
         return make_volume_view(await self.workers.run(self.store.get, name))
 
     async def list(self, filters: Filters) -> VolumeList:
+        """Return the volumes that match the filters. Rejects keys outside LIST_FILTERS."""
         filters.check_keys(LIST_FILTERS)
         volumes = await self.workers.run(self.store.list)
         used = self.users.map_volume_users()
@@ -115,7 +117,10 @@ class Volumes(Collaborator, kw_only=True):
         return usages
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """Remove a volume. Raises NoSuchVolume (unless `force`) and VolumeInUse."""
+        """Move a volume to the trash or delete it, and publish `destroy`.
+
+        Raises NoSuchVolume (unless `force`) and VolumeInUse (even with `force`).
+        """
         async with self._locks.hold(name):
             volume = await self.workers.run(self.store.find, name)
             if volume is None:
@@ -142,7 +147,7 @@ class Volumes(Collaborator, kw_only=True):
                 accepted.clear()
 
     async def adopt(self, volume: LocalVolume, directory: Path) -> None:
-        """Turn a directory that contains `_data` into a volume. Raises Conflict."""
+        """Turn a directory with `_data` into a volume, and publish `create`. Raises Conflict."""
         async with self._locks.hold(volume.name):
             await self.workers.run(self.store.adopt, volume, directory)
         self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
@@ -153,7 +158,7 @@ class Volumes(Collaborator, kw_only=True):
             return await self.workers.run(self.store.get, name)
 
     async def rename(self, name: str, new_name: str, *, is_replaced: bool = False) -> None:
-        """Rename a volume that no container uses. Raises NoSuchVolume and Conflict.
+        """Rename an unused volume, and publish `rename`. Raises NoSuchVolume and Conflict.
 
         With `is_replaced`, the volume loses its labels, and stopped containers may reference it:
         they will use the volume that takes its name.
@@ -197,7 +202,10 @@ class Volumes(Collaborator, kw_only=True):
         ]
 
     async def prune(self, filters: Filters) -> VolumesPruned:
-        """Remove unused volumes: anonymous ones, or all with the filter `all=true`."""
+        """Remove unused volumes: anonymous ones, or all with the filter `all=true`.
+
+        `list_prunable` selects them; a volume that has come into use is skipped. Publishes `prune`.
+        """
         removed = []
         reclaimed = 0
         # Measure first: the trash protects the last burst of removals from eviction, and pauses
@@ -218,6 +226,7 @@ class Volumes(Collaborator, kw_only=True):
 
 
 def make_volume_view(volume: LocalVolume, usage: VolumeUsage | None = None) -> VolumeView:
+    """Return the API view, with the time in whole seconds and None for empty labels or options."""
     return VolumeView(
         CreatedAt=gotime.format_ns(volume.created_ns // NANOS * NANOS),
         Driver=volume.driver,

@@ -43,7 +43,10 @@ class AlertRequest(Struct, frozen=True):
 
 
 def detect_format(url: str) -> str:
-    """Return the format for a known service's webhook URL, or else JSON."""
+    """Return the format for a known service's webhook URL, or else JSON.
+
+    An ntfy URL with a template parameter gets JSON.
+    """
     try:
         parts = urlsplit(url)
     except ValueError:
@@ -67,25 +70,32 @@ def _encode(body: Mapping[str, object]) -> AlertRequest:
 
 
 def _render_json(message: QueuedMessage) -> AlertRequest:
+    """Return the fields of AlertMessage as JSON, without the queue's own fields."""
     return _encode({name: getattr(message, name) for name in AlertMessage.__struct_fields__})
 
 
 def _render_backup(message: QueuedMessage) -> AlertRequest:
+    """Return JSON with only `event`, `host`, `backup` and `text`."""
     return _encode({name: getattr(message, name) for name in ("event", "host", "backup", "text")})
 
 
 def _render_discord(message: QueuedMessage) -> AlertRequest:
+    """Return the text, truncated to 2,000 bytes, with mentions and link previews suppressed."""
     suppressions = {"allowed_mentions": {"parse": []}, "flags": _DISCORD_WITHOUT_PREVIEWS}
     return _encode({"content": message.truncate(2000), **suppressions})
 
 
 def _render_slack(message: QueuedMessage) -> AlertRequest:
+    """Return the text, truncated to 4,000 bytes and HTML-escaped, without link previews."""
     text = html.escape(message.truncate(4000), quote=False)
     return _encode({"text": text, "unfurl_links": False, "unfurl_media": False})
 
 
 def _render_teams(message: QueuedMessage) -> AlertRequest:
-    """Return an Adaptive Card of text runs, which ignore markup. Teams' limit is 28 kB."""
+    """Return an Adaptive Card with one text run per line; text runs ignore markup.
+
+    Drops empty lines and code fences. Truncates to 12,000 bytes, since Teams' limit is 28 kB.
+    """
     lines = [line for line in message.truncate(12_000).splitlines() if line.strip("`")]
     blocks = [
         {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in lines
@@ -96,11 +106,15 @@ def _render_teams(message: QueuedMessage) -> AlertRequest:
 
 
 def _render_google_chat(message: QueuedMessage) -> AlertRequest:
+    """Return `{"text": ...}`, truncated to 4,096 bytes."""
     return _encode({"text": message.truncate(4096)})
 
 
 def _render_ntfy(message: QueuedMessage) -> AlertRequest:
-    """Return plain text. ntfy turns a body of 4,096 bytes or more into an attachment."""
+    """Return plain text, with the title (up to 200 characters) and an emoji tag as headers.
+
+    Truncates to 4,095 bytes, because ntfy turns a larger body into an attachment.
+    """
     title = base64.b64encode(message.title[:200].encode()).decode()
     headers = {
         "Content-Type": "text/plain; charset=utf-8",

@@ -75,13 +75,17 @@ class Alerts(Collaborator):
                 self._set_receivers(await self._load())
 
     async def _load(self) -> list[AlertReceiver]:
-        """Read the backups' webhook, and return the other receivers. Raises Unavailable."""
+        """Refresh the cached backup webhook, and return the receivers of alerts.json.
+
+        Errors in reading the webhook are ignored. Raises Unavailable for a damaged file.
+        """
         with suppress(SampanError, OSError, msgspec.DecodeError):  # backups report the error
             url = await self.read_backup_webhook()
             self._backup_webhook[:] = [AlertReceiver(url, form=alert_formats.BACKUP)] if url else []
         return await self.workers.run(self._read_file)
 
     def _read_file(self) -> list[AlertReceiver]:
+        """Return the stored receivers, or [] without a file. Raises Unavailable if damaged."""
         try:
             return msgspec.json.decode(
                 decode_text(self.path.read_bytes()), type=list[AlertReceiver]
@@ -92,7 +96,7 @@ class Alerts(Collaborator):
             raise Unavailable(f"can't read the receivers in {self.path}: {error}") from error
 
     def _set_receivers(self, receivers: Sequence[AlertReceiver]) -> None:
-        """Replace the receivers; drop the queues and cancel the tasks of removed receivers."""
+        """Use these receivers and the backup webhook; drop the queues and tasks of all others."""
         self._receivers = {
             receiver.id: receiver for receiver in (*receivers, *self._backup_webhook)
         }
@@ -103,12 +107,16 @@ class Alerts(Collaborator):
             self._errors.pop(removed_id, None)
 
     async def _store(self, receivers: Sequence[AlertReceiver]) -> None:
+        """Write the receivers to their file, apply them, and call `on_change`."""
         await self.workers.run(write_atomic, self.path, msgspec.json.encode(receivers))
         self._set_receivers(receivers)
         self.on_change()
 
     async def add(self, receiver: AlertReceiver) -> ReceiverView:
-        """Add a receiver. Raises InvalidArgument, Unsupported (no Apprise) and AlreadyExists."""
+        """Store a receiver and return its view, with a warning if its password is at risk.
+
+        Raises InvalidArgument, Unsupported (no Apprise) and AlreadyExists.
+        """
         await check_receiver(receiver)
         risk = await explain_risk(receiver)
         async with self._edit_lock:
@@ -133,7 +141,7 @@ class Alerts(Collaborator):
             await self._store([receiver for receiver in existing if receiver not in removed])
 
     async def describe(self) -> list[ReceiverView]:
-        """Return the receivers. Raises Unavailable."""
+        """Reread and return the receivers, including the backup webhook. Raises Unavailable."""
         receivers = await self._load()
         return list(map(self._describe, receivers + self._backup_webhook))
 
@@ -148,9 +156,10 @@ class Alerts(Collaborator):
         )
 
     async def test(self, text: str) -> list[ReceiverView]:
-        """Send a message to one receiver or to all, now; return each result.
+        """Send a test message now to the receiver with this id or URL, or to all for "".
 
-        The backups' webhook expects only failures, so it is tried only if it is named.
+        Returns their views, which hold any error; clears earlier refusals. The backups' webhook
+        expects only failures, so it is tried only if it is named. Raises NotFound.
         """
         receivers = await self._load()
         message = make_notice("this is a test of Sampan's alerts", TEST)
@@ -166,13 +175,16 @@ class Alerts(Collaborator):
         return any(receiver.gets_alerts for receiver in self._receivers.values())
 
     def enqueue(self, message: QueuedMessage) -> None:
-        """Queue a message for each receiver. `start_delivery` sends it, once it has been stored."""
+        """Queue a message for each receiver except heartbeats and the backup webhook.
+
+        `start_delivery` sends it, once it has been stored.
+        """
         for receiver in self._receivers.values():
             if receiver.gets_alerts:
                 self._enqueue_for(receiver, message)
 
     async def enqueue_backup_failure(self, message: QueuedMessage) -> None:
-        """Queue a message for the backups' webhook, if they have one."""
+        """Reload the receivers, and queue a message for the backup webhook, if there is one."""
         await self.reload()
         for receiver in self._backup_webhook:
             self._receivers[receiver.id] = receiver  # also while alerts.json is damaged
@@ -185,7 +197,10 @@ class Alerts(Collaborator):
             del self.queued[key]
 
     def drop_container_output(self, is_selected: Callable[[str], bool]) -> None:
-        """Remove the output of the containers whose id `is_selected` from the queued messages."""
+        """Remove the output of the containers whose id `is_selected` from the queued messages.
+
+        Messages whose `container` is None always lose their output.
+        """
         for key, message in self.queued.items():
             if message.container is None or (message.container and is_selected(message.container)):
                 self.queued[key] = message.drop_container_output()
@@ -232,9 +247,11 @@ class Alerts(Collaborator):
         return True
 
     async def _send(self, receiver: AlertReceiver, message: QueuedMessage) -> bool:
-        """Send a message. Return False if it must be retried later.
+        """Send a message.
 
-        A message that is refused is retried immediately, without the container's output.
+        Return False if it must be retried later. A refused message is retried immediately, without
+        the container's output. A final refusal is remembered for the receiver's view, and returns
+        True.
         """
         error = await self._try_send(receiver, message)
         if isinstance(error, DeliveryRefused):
@@ -249,7 +266,10 @@ class Alerts(Collaborator):
     async def _try_send(
         self, receiver: AlertReceiver, message: QueuedMessage | None
     ) -> SampanError | None:
-        """Send a message or a heartbeat once; remember and return the failure."""
+        """Send a message, or a heartbeat for None, once; remember and return the failure.
+
+        Logs an error only if it differs from the last one. Success clears the remembered error.
+        """
         try:
             await send(receiver, message, self.workers)
         except SampanError as error:

@@ -60,15 +60,18 @@ class AlertReceiver(Struct, frozen=True):
 
     @property
     def id(self) -> str:
+        """Return 8 hex digits of the URL's hash; the backup webhook gets a different id."""
         key = f"backup {self.url}" if self.form == alert_formats.BACKUP else self.url
         return hashlib.sha256(key.encode()).hexdigest()[:8]
 
     @property
     def gets_alerts(self) -> bool:
+        """Return whether the receiver is neither a heartbeat nor the backup webhook."""
         return not self.is_heartbeat and self.form != alert_formats.BACKUP
 
     @property
     def kind(self) -> str:
+        """Return "heartbeat", "apprise" (not HTTP), "webhook" (JSON), or the format's name."""
         if self.is_heartbeat:
             return "heartbeat"
         if not self.url.lower().startswith(("http://", "https://")):
@@ -77,7 +80,7 @@ class AlertReceiver(Struct, frozen=True):
         return "webhook" if format_name == alert_formats.JSON else format_name
 
     def choose_format(self) -> str:
-        """Return the stored format, unless the service is known to accept only its own."""
+        """Return the stored format or JSON, unless the URL's service accepts only its own."""
         detected = alert_formats.detect_format(self.url)
         return (
             detected
@@ -95,7 +98,10 @@ class AlertReceiver(Struct, frozen=True):
 
 
 async def check_receiver(receiver: AlertReceiver) -> None:
-    """Raise InvalidArgument if nothing can be sent to the URL, Unsupported without Apprise."""
+    """Raise InvalidArgument if nothing can be sent to the URL, Unsupported without Apprise.
+
+    An Apprise URL is checked by a dry run; an HTTP URL only syntactically.
+    """
     url = receiver.url
     if _MAIL_ADDRESS.fullmatch(url):
         raise InvalidArgument(f"email needs an SMTP server: write {EMAIL_URL_EXAMPLE}")
@@ -146,6 +152,10 @@ def _check_recipients(url: str) -> None:
 
 
 def _check_addresses(recipients: str) -> None:
+    """Raise InvalidArgument for addresses joined by `;`, or for a recipient without `@`.
+
+    The second check is skipped if the list has a `Name <address>` form.
+    """
     if _JOINED_BY_SEMICOLON.search(recipients):
         raise _RecipientsDropped
     if "<" in recipients:  # a name may have commas
@@ -170,9 +180,10 @@ async def explain_risk(receiver: AlertReceiver) -> str:
 
 
 async def send(receiver: AlertReceiver, message: QueuedMessage | None, workers: Workers) -> None:
-    """Send a message, or call a heartbeat's URL.
+    """POST a message or pass it to Apprise; GET the URL for a heartbeat or without a message.
 
-    Raises DeliveryRefused, Unavailable or Unsupported.
+    Raises DeliveryRefused for a status that may be due to the text, Unavailable for other failures,
+    and Unsupported without Apprise.
     """
     if message and receiver.kind == "apprise":
         await _send_by_apprise(receiver.url, message)
@@ -215,7 +226,11 @@ async def _read_reason(response: aiohttp.ClientResponse, receiver: AlertReceiver
 
 
 async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
-    """Send through Apprise. Raises DeliveryRefused if a retry can't help, else Unavailable."""
+    """Send through Apprise, truncating the text to the service's limit.
+
+    Raises a final DeliveryRefused for an unknown mailbox or a 4xx status other than 408 and 429,
+    else Unavailable.
+    """
     scheme = url.partition("://")[0].lower()
     text = (
         message.truncate(_APPRISE_MAX_BYTES[scheme])
@@ -278,7 +293,7 @@ async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:
 
 
 def _find_apprise_error(output: str, url: str) -> str:
-    """Return Apprise's first warning or error, with the URL redacted."""
+    """Return Apprise's first warning or error with the URL redacted, or "no reason given"."""
     lines = output.splitlines()
     reason = next(
         (line for line in lines if " - WARNING - " in line or " - ERROR - " in line),
@@ -288,7 +303,10 @@ def _find_apprise_error(output: str, url: str) -> str:
 
 
 def _redact_url(text: str, receiver: AlertReceiver) -> str:
-    """Redact from `text` the parts of the receiver's URL that `address` doesn't show."""
+    """Return `text` as a sanitized line, with the secret parts of the receiver's URL redacted.
+
+    Those are the parts of four or more characters that `address` doesn't show.
+    """
     for part in sorted(re.findall(r"[^:/@?&=#,]{4,}", receiver.url), key=len, reverse=True):
         text = text if part in receiver.address else text.replace(part, "…")
     return sanitize_line(text)

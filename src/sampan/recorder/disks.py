@@ -42,7 +42,11 @@ class DiskSpace(Struct, frozen=True):
     free_inodes: float  # as a fraction of all inodes
 
     def is_low(self, reclaimable_bytes: int, margin: float) -> bool:
-        """Return whether the disk is nearly full, even if `reclaimable_bytes` more were freed."""
+        """Return whether the disk is nearly full, even if `reclaimable_bytes` more were freed.
+
+        The thresholds, each multiplied by `margin`, are 10 GiB or a tenth of a smaller disk, and 2%
+        of the inodes.
+        """
         low_bytes = min(self.size_bytes / 10, _MIN_FREE_BYTES)
         return (
             self.free_bytes + reclaimable_bytes < low_bytes * margin
@@ -59,13 +63,18 @@ class _CachedMount(Struct, frozen=True):
 
 
 def measure_disk(path: Path | str) -> DiskSpace:
+    """Return the space available to unprivileged users; without inodes, all count as free."""
     disk = os.statvfs(path)
     inodes = disk.f_favail / disk.f_files if disk.f_files else 1.0
     return DiskSpace(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize, inodes)
 
 
 def _find_writable_mount(source: str) -> _CachedMount:
-    """Return the mount of a writable directory or file. Raises OSError. Blocks."""
+    """Return the mount of a writable directory or file.
+
+    Raises OSError. Blocks. Its `point` is "" for a missing, inaccessible, read-only or special
+    path, or a pseudo file system.
+    """
     path = Path(source)
     with suppress(*_INACCESSIBLE_ERRORS):
         disk = os.statvfs(path)
@@ -133,7 +142,10 @@ class DiskWatch(ContainerOperation, kw_only=True):
                 del self._silent_s[path]
 
     def _list_sources(self) -> list[str]:
-        """Return the data root and writable mount sources; evict other paths from the cache."""
+        """Return the data root and the writable mount sources of containers that have ever run.
+
+        Evicts other paths from the cache.
+        """
         sources = {str(self.paths.data_root)}
         for container in self.registry.list():
             if container.state.started_ns:
@@ -158,7 +170,7 @@ class DiskWatch(ContainerOperation, kw_only=True):
                 self._silent_s.pop(source, None)
 
     def _choose_paths(self, sources: list[str]) -> dict[str, str]:
-        """Return one path for each file system, by its subject."""
+        """Map each file system's subject to its shortest mount point, or to the data root."""
         root = str(self.paths.data_root)
         mounts = [self._locations[source] for source in sources if source in self._locations]
         devices = {self._locations[root].device} if root in self._locations else set()
@@ -192,7 +204,10 @@ class DiskWatch(ContainerOperation, kw_only=True):
                 del self._locations[source]
 
     def _evaluate(self, subject: str) -> ProblemFinding | None:
-        """Return a finding if the disk is nearly full, or else None."""
+        """Return a finding if the disk is nearly full, or else None.
+
+        The trash counts as free on the data disk. An open problem needs 25% more space to resolve.
+        """
         path, space = self._disks[subject]
         reclaimable_bytes = 0
         command = join_command(["du", "-xh", "--max-depth=2", path])

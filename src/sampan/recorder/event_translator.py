@@ -79,6 +79,7 @@ class FactEntry(Struct, frozen=True):
 
 
 def read_image_version(container: Container) -> ImageVersion:
+    """Return the container's image name and ID, its OCI version label, and the container's ID."""
     label = container.labels.get("org.opencontainers.image.version", "")
     return ImageVersion(
         container.image_name, container.image_id, sanitize_line(label, 40), container.id
@@ -86,9 +87,10 @@ def read_image_version(container: Container) -> ImageVersion:
 
 
 def format_image_change(old: ImageVersion, new: ImageVersion, *, is_rollback: bool = False) -> str:
-    """Return "from 1.4.1 to 1.5.0", by the shortest names that distinguish two images.
+    """Return "from 1.4.1 to 1.5.0", using the tags, names or version labels of two images.
 
     Two builds with the same name have only their IDs: "to a new image of shop-web (d84b45eeb8e4)".
+    The same image yields "to new settings". `is_rollback` says "the previous" instead of "new".
     """
 
     def split(image: ImageVersion) -> tuple[str, str, str]:
@@ -118,7 +120,7 @@ class EventTranslator:
     ) -> None:
         self._swap_image = swap_image
         self._is_rollback = is_rollback
-        # the last signal to each container's current run
+        # The last signal to each container's current run.
         self._signals: dict[str, EngineEvent] = {}
         self._stop_timeouts: dict[str, EventNote] = {}  # of runs that are about to be killed
         self._job_exits: dict[str, RecordedFact] = {}  # of each job's last container
@@ -175,7 +177,10 @@ class EventTranslator:
         )
 
     def _find_quote(self, note: EventNote, kind: str) -> str:
-        """Return the part of a fact's detail that may hold a health check's output."""
+        """Return the part of a fact's detail that may hold a health check's output.
+
+        Remembers which new containers had a health check, so that their update's failure is quoted.
+        """
         container = note.container
         attributes = note.event.attributes
         if container and kind == facts.UNHEALTHY:
@@ -188,7 +193,12 @@ class EventTranslator:
         return ""
 
     def _is_quiet(self, container: Container, fact: RecordedFact, note: EventNote) -> bool:
-        """Return whether the fact must neither open nor resolve a problem."""
+        """Return whether the fact must neither open nor resolve a problem.
+
+        Quiet are stops by an update, a health check or a shutdown; failed manual starts outside a
+        Compose service; and failures of foreground runs, of unalerted kinds, or with alerts turned
+        off.
+        """
         if fact.Kind == facts.STOPPED:  # a stop by the engine doesn't resolve a problem
             kill_event = self._signals.get(container.id)
             return bool(
@@ -208,7 +218,11 @@ class EventTranslator:
     def _describe_event(
         self, subject: str, container: Container, event: EngineEvent
     ) -> _Description | None:
-        """Return kind, summary and detail of a container event, or None; track its signals."""
+        """Return kind, summary and detail of a container event, or None; track its signals.
+
+        Ignores job runs, `--rm` containers (except a failed start), Compose's renames, and the
+        routine actions of an update's hidden containers.
+        """
         action = event.action
         attributes = event.attributes
         if action == "kill":
@@ -254,7 +268,11 @@ class EventTranslator:
     def _describe_exit(
         self, container: Container, end: ContainerRunExit, timeout: EventNote | None
     ) -> _Description:
-        """Describe an exit as requested, unobserved or unexpected: kind, summary and detail."""
+        """Describe an exit as requested, unobserved or unexpected: kind, summary and detail.
+
+        `timeout` is the note of an expired stop timeout. Observed exits of an update's hidden
+        containers are TRIAL facts, except the old container's requested stop.
+        """
         code = end.status.code
         exited_ns = end.status.exited_ns
         kill_event = self._signals.get(container.id)
@@ -298,7 +316,10 @@ class EventTranslator:
         return kind, summary, detail
 
     def _translate_non_container(self, event: EngineEvent) -> RecordedFact | None:
-        """Return the fact about a backup, job, swarm service or other component, or None."""
+        """Return the fact for a backup, job, failed service update or `problem` event, or None.
+
+        A job's fact includes the remembered exit of its last container.
+        """
         action = event.action
         attributes = event.attributes
         subject = event.actor_id
@@ -344,7 +365,7 @@ def _find_previous_subject(container: Container, event: EngineEvent) -> str:
 
 
 def _summarize_backup(action: str, result: str) -> str:
-    """Return what a backup or its test did."""
+    """Return a phrase such as "was completed" or "was left incomplete"; "failed" by default."""
     if result == "incomplete":
         return "was left incomplete"
     return _BACKUP_SUMMARIES.get(action, "failed")
@@ -380,6 +401,7 @@ def _describe_note(container: Container, event: EngineEvent) -> _Description | N
 
 
 def _describe_failed_start(container: Container, attributes: Mapping[str, str]) -> _Description:
+    """Describe a failed start, without the runtime's error prefix; in an update it is a TRIAL."""
     reason = _START_ERROR_PREFIX.sub("", attributes["reason"]).removesuffix(": unknown")
     detail = f": {sanitize_line(reason)}"
     if hint := attributes.get("hint"):
@@ -390,13 +412,17 @@ def _describe_failed_start(container: Container, attributes: Mapping[str, str]) 
 
 
 def _read_health_output(container: Container, attributes: Mapping[str, str]) -> str:
-    """Return a health check's output, or "" if the container opts out of the trash."""
+    """Return a check's output as one short line, or "" if the container opts out of the trash."""
     is_private = container.control_labels.get(TRASH) == "false"
     return "" if is_private else sanitize_line(attributes["output"].strip(), 200)
 
 
 def _describe_unrequested_exit(container: Container, end: ContainerRunExit) -> _Description:
-    """Return kind, summary and detail of an exit that was not requested."""
+    """Return kind, summary and detail of an exit that was not requested.
+
+    Status 0 is FINISHED, unless the container keeps restarting after runs under 10 s. An exit
+    within 30 s of an OOM kill is OOM; any other is EXITED.
+    """
     status = end.status
     code = end.status.code
     run_s = (status.exited_ns - container.state.started_ns) / NANOS
@@ -433,5 +459,6 @@ def _describe_unrequested_exit(container: Container, end: ContainerRunExit) -> _
 
 
 def _format_memory_limit(container: Container) -> str:
+    """Return " (its limit is SIZE)" or " (it has no limit of its own)"."""
     limit = container.host.Memory
     return f" (its limit is {format_bytes(limit)})" if limit else " (it has no limit of its own)"

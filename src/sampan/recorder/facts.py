@@ -75,7 +75,11 @@ class Problem(Struct, frozen=True):
     is_superseded: bool = False  # an update or start failed, and the container was replaced
 
     def is_worsened_by(self, failure: RecordedFact, *, is_down: bool) -> bool:
-        """Return whether a further failure warrants its own alert."""
+        """Return whether a further failure warrants its own alert.
+
+        A `failed` fact does if its wording is new. Other kinds do if they are more severe, except
+        an OOM kill within a minute of a `memory` failure.
+        """
         if failure.Kind == FAILED:  # each kind of failure has one fixed wording
             return failure.What not in {self.fault.What, *self.told}
         if (self.fault.Kind, failure.Kind) == (MEMORY, OOM) and failure.Time - self.fault.Time < 60:
@@ -91,7 +95,10 @@ class Problem(Struct, frozen=True):
         return ProblemFinding(failure.Subject, failure.What, detail, failure.Command)
 
     def summarize(self, *, is_resolved: bool = False) -> RecordedFact:
-        """Return the latest failure, worded as a crash loop if it is one."""
+        """Return the latest failure with `Since` and `Text`; three crashes make it a crash loop.
+
+        The detail also mentions an earlier failed swarm update, or a deploy that superseded it.
+        """
         failure = replace(self.fault, Since=self.since_s)
         if failure.Kind in CRASH_KINDS and self.crashes >= CRASH_LOOP_THRESHOLD:
             count = (
@@ -144,7 +151,10 @@ def add_text(fact: RecordedFact) -> RecordedFact:
 
 
 def drop_quote(fact: RecordedFact) -> RecordedFact:
-    """Return the fact, and the problem that it resolves, without the output of a health check."""
+    """Return the fact, and the problem that it resolves, without the output of a health check.
+
+    Clears `Text` where it removes output.
+    """
     if fact.Problem:
         return replace(fact, Problem=drop_quote(fact.Problem))
     if fact.Kind == UNHEALTHY:  # older releases didn't mark the quote
@@ -160,14 +170,14 @@ def get_name(container: Container) -> str:
 
 
 def find_subject(container: Container) -> str:
-    """Return the key of a container's history: its service, as one clean line."""
+    """Return the key of a container's history: its service, or "copy NAME" for a restore test."""
     if container.kind is kinds.RESTORE_TEST:
         return f"copy {container.name}"
     return sanitize_line(container.service)
 
 
 def make_command(subcommand: str, *names: str) -> str:
-    """Return a `sampan` command line to copy, with each name shell-quoted."""
+    """Return a shell-quoted `sampan` command, with `--` if the last name starts with a dash."""
     separator = ["--"] if names[-1].startswith("-") else []
     return join_command(["sampan", *subcommand.split(), *names[:-1], *separator, names[-1]])
 

@@ -67,7 +67,11 @@ class RecorderJournal:
         self._last_expiry_s: float | None = None
 
     def load_state(self) -> tuple[dict[str, Problem], dict[str, QueuedMessage]]:
-        """Return the open problems and the waiting messages. Raises Unavailable."""
+        """Return the open problems and the queued messages.
+
+        Raises Unavailable. Logs and skips unreadable rows, and records the result as the store's
+        saved state.
+        """
         problems: dict[str, Problem] = {}
         messages: dict[str, QueuedMessage] = {}
         for key, body in self.store.query("SELECT * FROM state ORDER BY key"):
@@ -108,7 +112,11 @@ class RecorderJournal:
         return set()
 
     def translate(self, notes: Sequence[EventNote]) -> list[FactEntry]:
-        """Queue the events among the notes, and return the facts that the notes state."""
+        """Queue the events among the notes, and return the facts that the notes state.
+
+        Skips the execs of health checks, and logs a note that fails. Drops the oldest queued events
+        beyond a quarter of the size limit.
+        """
         entries = []
         subjects = dict[str, str]()
         for note in notes:
@@ -155,7 +163,8 @@ class RecorderJournal:
     def write(self, state: Mapping[str, object]) -> None:
         """Write the facts with the state, then the events, and enforce the size limit.
 
-        A database error is not raised: it sets `failure`, and unwritten rows remain queued.
+        With recording disabled, facts and events are discarded. A database error is not raised: it
+        sets `failure`, and unwritten rows remain queued.
         """
         if not self._settings.keep_s:
             self._facts.clear()
@@ -215,7 +224,7 @@ class RecorderJournal:
             trimming.trim_to_limit(self.store, self._settings)
 
     def expire(self, containers: Sequence[Container]) -> None:
-        """Delete what is too old, every few minutes. Subjects with containers are retained."""
+        """Delete what is too old, at most every ten minutes; retain subjects with containers."""
         if (
             self._last_expiry_s is None
             or time.monotonic() - self._last_expiry_s > _EXPIRE_INTERVAL_S
@@ -226,9 +235,10 @@ class RecorderJournal:
     def read_events(
         self, after_id: int, span_ns: tuple[int, int], first_live_number: int
     ) -> tuple[int, list[EngineEvent]]:
-        """Return the next events of a time span after the row `after_id`, and the last row's id.
+        """Return the last row's id (0 at the end) and the next events of a time span.
 
-        This daemon's events from `first_live_number` on are omitted.
+        Reads up to 500 rows after `after_id`. This daemon's events from `first_live_number` on are
+        omitted.
         """
         statement = """SELECT id, body FROM records WHERE id > ? AND time BETWEEN ? AND ?
             AND number != 0 AND NOT (number >= ? AND number < ?) ORDER BY id LIMIT ?"""
@@ -268,10 +278,12 @@ def _truncate_event(event: EngineEvent) -> EngineEvent:
 
 
 def _measure_row(row: Row) -> int:
+    """Estimate a row's size as its byte columns plus a fixed overhead."""
     return _ROW_OVERHEAD_BYTES + sum(len(value) for value in row if isinstance(value, bytes))
 
 
 def _make_row(entry: FactEntry) -> Row:
+    """Return a fact's database row, with event number 0 and zlib-compressed log lines."""
     fact = entry.fact
     compressed_lines = None
     if entry.lines is not None:

@@ -24,7 +24,11 @@ class LoadSampler:
         self._polls: dict[str, list[tuple[int, ...]]] = {}
 
     def poll(self, runs: Iterable[tuple[Container, str]]) -> None:
-        """Poll running containers, each with its cgroup. A run's first poll is only a baseline."""
+        """Poll running containers, each with its cgroup.
+
+        A run's first poll is only a baseline. Replicas are summed per subject; the memory limit is
+        0 if any has none. Unreadable runs are skipped.
+        """
         previous_counters, self._counters = self._counters, {}
         samples: dict[str, list[tuple[float, ...]]] = {}
         for container, cgroup in runs:
@@ -52,7 +56,11 @@ class LoadSampler:
         polls.append((limit_kb, sum_of_limits_kb, *rates))
 
     def take_samples(self) -> Mapping[str, tuple[int, ...]]:
-        """Return each subject's sample of the polls since the last call, and reset them."""
+        """Return each subject's sample of the polls since the last call, and reset them.
+
+        A sample is (poll count, CPU sum, CPU peak, memory sum, memory peak, last memory limit,
+        received sum, sent sum).
+        """
         samples = {}
         for subject, polls in self._polls.items():
             memory, limit, cpu, received, sent = zip(*polls, strict=True)

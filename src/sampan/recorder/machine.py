@@ -38,7 +38,7 @@ class MemorySpace(Struct, frozen=True):
 
 
 def measure_memory() -> MemorySpace:
-    """Return the machine's memory, without swap. Blocks."""
+    """Return the machine's memory without swap, counting the ZFS cache as available. Blocks."""
     sizes_kb = {}
     for line in _MEMINFO.read_text().splitlines():
         name, _, size = line.partition(":")
@@ -115,7 +115,11 @@ class MachineWatch(Collaborator, kw_only=True):
         return list(filter(None, (self._evaluate_memory(memory), self._evaluate_reboot())))
 
     def _evaluate_memory(self, memory: MemorySpace) -> ProblemFinding | None:
-        """Track low memory, and return a finding once it has persisted long enough."""
+        """Track low memory, and return a finding once it has persisted long enough.
+
+        Low is under 1 GiB or 5% of the total, whichever is less; twice that while the problem is
+        open.
+        """
         is_open = MEMORY_SUBJECT in self.problems
         low_bytes = min(memory.size_bytes / 20, _MIN_AVAILABLE_BYTES) * (
             _RECOVERY_FACTOR if is_open else 1

@@ -97,7 +97,7 @@ def make_message(
 
 
 def make_notice(sentence: str, event: str, backup: str = "") -> QueuedMessage:
-    """Return a message of one sentence, which belongs to no problem."""
+    """Return a neutralized "HOST: sentence" message, which belongs to no problem."""
     text = neutralize_markup(f"{socket.gethostname()}: {sentence}")
     return QueuedMessage(
         text=text, title=text, event=event, time=now_ns() / 1e9, container="", backup=backup
@@ -105,7 +105,7 @@ def make_notice(sentence: str, event: str, backup: str = "") -> QueuedMessage:
 
 
 def neutralize_markup(text: str) -> str:
-    """Return the text as one line, with mentions, code fences and links neutralized."""
+    """Return one line of up to 2,000 characters, with mentions, fences and links neutralized."""
     text = sanitize_line(text, _MAX_LINE_LENGTH).replace(_FENCE, "'''")
     return _MARKUP.sub(lambda match: match[0] + _ZERO_WIDTH_SPACE, text)
 
@@ -116,6 +116,7 @@ def _neutralize_output(text: str) -> str:
 
 
 def _make_opening(head: str, fact: RecordedFact, context: str) -> str:
+    """Return the neutralized sentence and context, then the diagnosis or the resolved problem."""
     sentence = f"{head} {format_fact_sentence(fact.What, fact.Time, fact.Detail)}"
     opening = _neutralize_sentence(sentence, fact.Quote)
     opening += f"; {neutralize_markup(context)}." if context else "."
@@ -129,17 +130,20 @@ def _make_opening(head: str, fact: RecordedFact, context: str) -> str:
 
 
 def _format_finding(finding: RecordedFact) -> str:
+    """Return an "Also: ..." paragraph with the finding's command, if it has one."""
     command = f"\n→ {finding.Command}" if finding.Command else ""
     return f"\n\nAlso: {neutralize_markup(finding.Text)}.{command}"
 
 
 def _neutralize_sentence(sentence: str, quote: str) -> str:
+    """Neutralize a sentence, treating `quote` within it as a container's output."""
     if not quote:
         return neutralize_markup(sentence)
     return neutralize_markup(sentence).replace(neutralize_markup(quote), _neutralize_output(quote))
 
 
 def _join_parts(opening: str, lines: Sequence[str], command: str) -> str:
+    """Join the opening, a code block of neutralized log lines and "→ command"; omit empty parts."""
     parts = [opening]
     if lines:
         block = "\n".join(map(_neutralize_output, lines))

@@ -34,9 +34,11 @@ class NothingRecorded(NotFound):
 
 
 def resolve_subject(store: RecorderStore, problems: Collection[str], text: str) -> str:
-    """Return the subject of a name, its last word, an id, or a project (`shop/`).
+    """Return the subject that `text` means, trying the open problems first.
 
-    Raises NothingRecorded, or InvalidArgument if the name is ambiguous.
+    Then tries an exact subject, its last part, a container's name or id prefix, a project (returned
+    as `shop/`), and a job. Raises NothingRecorded with a suggestion, or InvalidArgument if the name
+    is ambiguous.
     """
     if text in problems:
         return text

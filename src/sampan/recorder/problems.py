@@ -41,7 +41,11 @@ class Problems:
         return {key: problem for key, problem in self.open.items() if not problem.is_dismissed}
 
     def apply(self, entry: FactEntry, now_s: float) -> bool:
-        """Open or update the subject's problem; return whether to record the fact."""
+        """Open or update the subject's problem; return whether to record the fact.
+
+        A rename moves the problem, and a quiet entry changes nothing else. Waits, repeated failures
+        and successes without a command aren't recorded.
+        """
         fact = entry.fact
         if fact.Kind == facts.AWAITED:
             self._awaited.add(fact.ContainerId)
@@ -58,7 +62,11 @@ class Problems:
         return fact.Kind != facts.SUCCEEDED or bool(fact.Command)
 
     def _apply_failure(self, entry: FactEntry, now_s: float) -> bool:
-        """Open or escalate a problem; return False if the failure is only a repetition."""
+        """Open or escalate a problem; return False if the failure is only a repetition.
+
+        A dismissed problem is opened again, and a worse failure or a failed swarm update is
+        announced again. A watch's unchanged finding only refreshes the details.
+        """
         failure = entry.fact
         subject = failure.Subject
         existing = self.open.get(subject)
@@ -102,7 +110,11 @@ class Problems:
         )
 
     def _apply_change(self, problem: Problem, fact: RecordedFact) -> None:
-        """Apply a stop, removal, replacement, start or success of a subject that has a problem."""
+        """Apply a stop, removal, replacement, start or success of a subject that has a problem.
+
+        Sets or clears its `ending`, or marks it as superseded. Removing a container whose exit a
+        client awaited forgets the problem.
+        """
         is_removal = fact.Kind == facts.REMOVED and fact.ContainerId == problem.fault.ContainerId
         if is_removal and self._is_awaited(problem):
             self._forget(fact.Subject)  # the client has seen the status: it was a foreground run
@@ -134,7 +146,10 @@ class Problems:
         self._opened_s[fact.Subject] = opened_s
 
     def announce_due(self, now_s: float, wall_time_s: float = 0) -> list[RecordedFact]:
-        """Mark the problems that have settled as announced, and return them."""
+        """Mark the problems whose alert delay has passed as announced; return their summaries.
+
+        A finding that concerns a service's failed update is marked with it, but not returned.
+        """
         due = []
         updates = self.list_unannounced_updates()
         for subject, problem in self.open.items():
@@ -176,7 +191,11 @@ class Problems:
         return self._settings.alert_delay_s
 
     def remind_due(self, wall_time_s: float) -> list[RecordedFact]:
-        """Return the problems whose last alert is a day old, and reset their reminder time."""
+        """Return the problems whose last alert is a day old, and reset their reminder time.
+
+        Omits dismissed problems, those that another's alerts cover, and those whose alert time is
+        unknown.
+        """
         due = []
         for subject, problem in self.list_visible().items():
             age_s = wall_time_s - problem.told_s
@@ -243,8 +262,10 @@ class Problems:
     ) -> list[RecordedFact]:
         """Resolve problems whose subjects were healthy long enough; return the resolutions.
 
-        `swarm` has the swarm's subjects with their outages; it is None unless this is a manager.
-        The problems of `pinned` subjects remain open, and so do those that a finding concerns.
+        That is `calm_s`, or a fifth of it for a stopped or removed subject. `swarm` has the swarm's
+        subjects with their outages; it is None unless this is a manager. The problems of `pinned`
+        subjects remain open, and so do unannounced or reported ones and those that a finding
+        concerns.
         """
         pinned = set(pinned).union(*(problem.concerns for problem in self.open.values()))
         self._awaited &= {container.id for container in containers} | self._list_failed_containers()
@@ -328,7 +349,11 @@ def _is_stopped(container: Container, failure: RecordedFact) -> bool:
 
 
 def is_failing(container: Container, since_s: float) -> bool:
-    """Return whether a container isn't healthy, or has failed since then and wasn't replaced."""
+    """Return whether a container isn't healthy, or has failed since then and wasn't replaced.
+
+    Restarting, paused and `starting` count as not healthy. A manually stopped container or an
+    exited swarm task isn't failing.
+    """
     state = container.state
     if state.running:
         is_healthy = state.health is None or state.health.status == HEALTH_HEALTHY

@@ -122,7 +122,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
                 time.monotonic() + self.settings.poll_interval_s if is_due else next_poll_s
             )
             try:
-                # Their alerts include findings.
+                # The alert for a failed update includes the watches' findings.
                 if is_due or self.problems.list_unannounced_updates():
                     await self._poll_watches()
                 await self.background.run_to_completion(
@@ -140,7 +140,10 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             )
 
     def _handle_note(self, note: EventNote) -> None:
-        """Schedule a write. Events of images, networks and `--rm` runs wait for the next poll."""
+        """Schedule a write: immediately for failures, backups or over 500 notes, else batched.
+
+        Events of images, networks and `--rm` runs wait for the next poll.
+        """
         event = note.event
         end = note.end
         can_wait = note.container.auto_remove if note.container else event.number
@@ -173,7 +176,8 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         await self.background.run_to_completion(self._run_cycle(should_poll=False), what="recorder")
 
     async def _poll_watches(self) -> None:
-        # They read the problems.
+        """Flush the pending notes, then poll the watches and the swarm."""
+        # Flush first, because the watches read the problems.
         await self.background.run_to_completion(self.flush(), what="recorder")
         await self.watches.poll()
         self.swarm.poll()
@@ -286,13 +290,15 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             self._apply_entry(entry)
 
     def _apply_entry(self, entry: FactEntry) -> None:
+        """Apply the entry to the problems, and queue it in the journal if it is worth recording."""
         if self.problems.apply(entry, time.monotonic()):
             self.journal.add(entry)
 
     def _load_state(self, containers: Sequence[Container]) -> set[str]:
-        """Load the state.
+        """Load the stored problems and messages, and record the engine's start.
 
-        Return the containers whose exit a killed daemon didn't record. Blocks.
+        Blocks. Returns the containers whose exit a killed daemon didn't record; none if the
+        database is unavailable.
         """
         with suppress(Unavailable):
             problems, messages = self.journal.load_state()
@@ -307,7 +313,11 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         return set()
 
     def _catch_up(self, containers: Sequence[Container], unrecorded: set[str]) -> None:
-        """Emit notes for the failures that began while the recorder wasn't running."""
+        """Emit notes for the failures that began while the recorder wasn't running.
+
+        These are non-zero exits among `unrecorded`, and unhealthy containers without an open
+        problem.
+        """
         unrecorded -= {note.event.actor_id for note in self.events.notes if note.end}
         for container in containers:
             state = container.state
@@ -325,6 +335,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
                 self.record_note(container, "health", status=HEALTH_UNHEALTHY, output=output)
 
     async def _write(self) -> None:
+        """Write the queued rows, open problems and queued messages, if anything has changed."""
         state: dict[str, object] = {**self.problems.open, **self.alerts.queued}
         if self.journal.needs_write(state):
             await self.workers.run(self.journal.write, state)

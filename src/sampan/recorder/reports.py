@@ -49,7 +49,12 @@ _SUBJECT_FILTER = (
 
 
 async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineStatus:
-    """Return the open problems, advice, recent changes and host metrics."""
+    """Return the open problems, advice, recent changes, backup state and host metrics.
+
+    Problems are oldest first, without dismissed ones. Advice covers recording failures, swarm
+    outages, failed updates, backups, alerts and the registered advisers; a slow or failing adviser
+    is skipped.
+    """
     problems = [problem.summarize() for problem in recorder.problems.list_visible().values()]
     containers = recorder.registry.list()
     running = sum(bool(container.state.pid) for container in containers)
@@ -127,7 +132,11 @@ async def _call_adviser(adviser: Callable[[], Awaitable[Sequence[Advice]]]) -> S
 
 
 def _read_recent(stories: Timelines) -> tuple[list[RecordedFact], list[RecordedFact]]:
-    """Return the last day's updates and resolutions, and each subject's last failed update."""
+    """Return the recent facts, and each subject's last failed update.
+
+    Recent facts are the last day's updates, boots and resolutions: at most 100, with shortened
+    problem details.
+    """
     kinds = facts.UPDATED, facts.BOOTED, facts.OVER
     recent = stories.read_facts("kind IN (?, ?, ?) AND time > ?", *kinds, time.time() - DAY_S)[
         -100:
@@ -141,6 +150,10 @@ def _read_recent(stories: Timelines) -> tuple[list[RecordedFact], list[RecordedF
 
 
 def _advise_on_backups(backups: BackupStatus | None) -> list[Advice]:
+    """Return advice if the state is unknown (None), no backup is set up, or data is unsaved.
+
+    Names at most four unsaved sources, ignoring excluded ones.
+    """
     if backups is None:
         return [Advice("The backups' state is unknown: a mounted directory isn't responding")]
     unsaved = [source for source in backups.unsaved if not source.is_excluded]
@@ -184,7 +197,11 @@ async def _advise_on_alerts(recorder: Recorder) -> list[Advice]:
 async def report_load(
     recorder: Recorder, subjects: Sequence[str], span_s: tuple[float, float], points: int
 ) -> LoadReport:
-    """Return about `points` load samples for each subject, or for all if `subjects` is empty."""
+    """Return about `points` load samples for each subject, or for all if `subjects` is empty.
+
+    The span is clamped to the retention period and to now, and steps are at least a minute.
+    Explicitly named subjects also get their domains' requests and their deploy times.
+    """
     now_s = time.time()
     since_s = max(span_s[0], now_s - recorder.settings.keep_s)
     until_s = min(span_s[1], now_s)

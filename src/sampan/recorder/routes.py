@@ -61,9 +61,10 @@ class RecorderRouter(Collaborator, kw_only=True):
         ]
 
     async def _find_subject(self, text: str) -> str:
-        """Flush, then return the subject of a name, id or domain.
+        """Flush, then return the subject of a name, id or domain; swarm names count too.
 
-        Raises NothingRecorded, or InvalidArgument if the name is ambiguous.
+        A domain yields its open problem's subject, or else its service. Raises NothingRecorded, or
+        InvalidArgument if the name is ambiguous.
         """
         recorder = self.recorder
         await recorder.flush()
@@ -92,6 +93,7 @@ class RecorderRouter(Collaborator, kw_only=True):
             return swarm_subject
 
     async def _dismiss(self, call: EngineCall) -> object:
+        """Dismiss the problem of `name`, a subject or a container name; return the new fact."""
         text = call.text("name")
         container = self.recorder.registry.find(text) if "/" not in text else None
         is_named = container and text == container.name
@@ -100,6 +102,7 @@ class RecorderRouter(Collaborator, kw_only=True):
         )
 
     async def _get_status(self, _call: EngineCall) -> object:
+        """Poll the watches, then return the EngineStatus."""
         from sampan.recorder.reports import report_status
 
         await self.recorder.refresh()
@@ -111,6 +114,11 @@ class RecorderRouter(Collaborator, kw_only=True):
         return call.reply_plain(await list_subjects(self.recorder))
 
     async def _get_timeline(self, call: EngineCall) -> object:
+        """Poll the watches, and return the timeline of `name` with its last `limit` (200) facts.
+
+        With `near`, an unknown name falls back to a similar one and sets `IsGuess`. Without
+        `until`, a manager adds the swarm's state.
+        """
         from sampan.recorder.names import NothingRecorded
 
         await self.recorder.refresh()  # for the findings that concern the subject
@@ -130,12 +138,17 @@ class RecorderRouter(Collaborator, kw_only=True):
         return replace(timeline, Facts=timeline.Facts[-limit:], IsGuess=is_guess)
 
     async def _read_log(self, call: EngineCall) -> object:
+        """Return the saved log lines of record `number`, or of the last run of `name`."""
         name = call.text("name")
         number = min(abs(call.integer("number") or 0), 2**62)
         read = self.recorder.open_timelines().read_log
         return await self.recorder.workers.run(read, await self._find_subject(name), name, number)
 
     async def _get_load(self, call: EngineCall) -> web.Response:
+        """Reply with the LoadReport; the defaults are 60 points and the last hour.
+
+        A project stands for its services. Raises InvalidArgument unless `points` is 1 to 1500.
+        """
         from sampan.recorder.names import list_services
         from sampan.recorder.reports import report_load
 
@@ -158,7 +171,11 @@ class RecorderRouter(Collaborator, kw_only=True):
     async def read_events(
         self, span_ns: tuple[int, int], first_live_number: int
     ) -> AsyncIterator[list[EngineEvent]]:
-        """Yield a time span's recorded events, except this daemon's from `first_live_number` on."""
+        """Yield a time span's recorded events, except this daemon's from `first_live_number` on.
+
+        Flushes first, and yields pages that may be empty. A database error ends the stream
+        silently.
+        """
         recorder = self.recorder
         after_id = -1
         await recorder.flush()

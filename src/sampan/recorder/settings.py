@@ -36,7 +36,11 @@ class RecorderSettings(Struct, frozen=True):
 
 
 def parse_recorder_settings(setting: Mapping[str, str]) -> RecorderSettings:
-    """Parse the setting. Raises InvalidArgument."""
+    """Parse the setting, whose defaults are keep=30d, max=50m and calm=5m.
+
+    Raises InvalidArgument for an unknown key, a malformed value, `max` under 10m or `calm` under 1
+    s.
+    """
     values = {**_DEFAULTS, **setting}
     try:
         keep_s, calm_s = (

@@ -112,6 +112,7 @@ class RecorderStore:
                 raise Unavailable(f"the recorder's file {self.path}: {error}") from error
 
     def _move_aside(self) -> None:
+        """Rename the database and its WAL to NAME.damaged-TIME; close it, and reset the state."""
         timestamp = datetime.now().astimezone().strftime("%Y%m%d-%H%M%S.%f")
         target = f"{self.path}{_DAMAGED_SUFFIX}{timestamp}"
         with suppress(FileNotFoundError):  # first: a new database must never see the old WAL
@@ -151,13 +152,18 @@ class RecorderStore:
 
     # Any: SQLite's values.
     def query(self, statement: str, *values: object) -> list[Any]:
+        """Run one statement in its own transaction, and return all rows."""
         with self.transaction() as connection:
             return connection.execute(statement, values).fetchall()
 
     def write(
         self, records: Sequence[Row], images: Sequence[Row], state: Mapping[str, object]
     ) -> None:
-        """Add records and subjects' images, and update the stored state, in one transaction."""
+        """Add records and subjects' images, and update the stored state, in one transaction.
+
+        Also updates when each subject was last seen. State values are compared with `saved_state`
+        by identity, and missing keys are deleted.
+        """
         with self.transaction() as connection:
             connection.executemany(_ADD_RECORD, records)
             names = dict.fromkeys(row[0] for row in records) | {row[0]: row[1] for row in images}

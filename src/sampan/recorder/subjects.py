@@ -19,7 +19,11 @@ _MAX_REMOVED_SUBJECTS = 200
 
 
 async def list_subjects(recorder: Recorder) -> list[SubjectView]:
-    """Return the subjects that have containers, and the last ones that have only a history."""
+    """Flush, and return the subjects that have containers or are among the latest with facts.
+
+    Omits exited swarm tasks and job runs. Without the database, returns only subjects with
+    containers.
+    """
     await recorder.flush()
     containers = recorder.registry.list()
     subjects = dict[str, SubjectView]()
@@ -38,6 +42,7 @@ async def list_subjects(recorder: Recorder) -> list[SubjectView]:
 
 
 def _describe(container: Container, *, is_updated: bool) -> SubjectContainer:
+    """Return a container's summary; its state is "updating" if `is_updated`."""
     state = container.state
     return SubjectContainer(
         Id=container.id,

@@ -74,7 +74,11 @@ class Timelines(Collaborator):
     histories: ProjectHistories
 
     def read_facts(self, condition: str, *values: object) -> list[RecordedFact]:
-        """Return the newest facts that match an SQL condition, oldest first. Blocks."""
+        """Return the newest 2,000 facts that match an SQL condition, oldest first.
+
+        Blocks. `Log` is the record's id if it has saved log lines, else 0. Undecodable rows are
+        skipped.
+        """
         statement = f"""SELECT id * (typeof(log) = 'blob'), body FROM records WHERE number = 0
             AND {condition} ORDER BY id DESC LIMIT {_MAX_FACTS}"""  # noqa: S608 - ours
         subject_facts = []
@@ -193,7 +197,11 @@ class Timelines(Collaborator):
     def _read_timeline(
         self, subject: str, headline: RecordedFact | None, since_s: float, end_s: float
     ) -> SubjectTimeline:
-        """Read the facts, and the headline's cause and saved log lines. Blocks."""
+        """Read the facts, and the headline's cause and saved log lines.
+
+        Blocks. A given `headline` is an open problem, and is returned even if the database is
+        unavailable. Otherwise the headline is chosen from the facts.
+        """
         is_open = headline is not None
         try:
             history = self._read_facts_across_renames(subject, since_s, end_s)
@@ -221,7 +229,10 @@ class Timelines(Collaborator):
     def _read_facts_across_renames(
         self, subject: str, since_s: float, end_s: float
     ) -> list[RecordedFact]:
-        """Return a subject's facts, with those that it had under its names before a `rename`."""
+        """Return a subject's facts, including those under up to five earlier names.
+
+        All of them get the current subject.
+        """
         condition = "subject = ? AND time BETWEEN ? AND ?"
         spans: list[object] = [subject, since_s, end_s]
         history = self.read_facts(condition, *spans)
@@ -293,7 +304,10 @@ class Timelines(Collaborator):
     def _advise_on_restart(
         self, timeline: SubjectTimeline, headline: RecordedFact, members: Sequence[Container]
     ) -> Iterator[Advice]:
-        """Yield the ways to run a stopped or removed container again."""
+        """Yield advice to start a stopped container, restore it from the trash, or omit `--rm`.
+
+        A start isn't advised while a certain diagnosis says that something must be fixed first.
+        """
         is_stopped = len(members) == 1 and not members[0].state.running
         needs_fix = (
             headline.Kind != facts.STOPPED
@@ -309,7 +323,11 @@ class Timelines(Collaborator):
             yield Advice("Restore it", make_command("trash restore", shorten_id(last)))
 
     async def make_message(self, fact: RecordedFact, *, is_reminder: bool) -> QueuedMessage:
-        """Return the alert for an open problem, or for the fact that resolves one."""
+        """Return the alert for an open problem, or for the fact that resolves one.
+
+        A problem's alert includes the diagnosis, the context, related findings, and the last log
+        lines unless the container opts out of the trash.
+        """
         if fact.Problem:
             return make_message(fact)
         timeline = await self._build_for_subject(fact.Subject, self.problems.get(fact.Subject))
@@ -345,7 +363,11 @@ def _find_resolution(
 
 
 def choose_headline(history: Sequence[RecordedFact], oldest_s: float) -> RecordedFact | None:
-    """Return the most important of a subject's facts; failures before `oldest_s` may be stale."""
+    """Return the last failure, or else the last operation, or else the last fact, or None.
+
+    A later operation wins if the failure is before `oldest_s`, or if the subject recovered and then
+    stopped. A superseded or retried failure doesn't count.
+    """
     failure = None
     operation = None
     is_recovered = False

@@ -36,7 +36,11 @@ def read_series(store: RecorderStore, domain: str, slots: range, slot_s: int) ->
 def sum_requests(
     store: RecorderStore, domains: Sequence[str], history: Sequence[RecordedFact], end_s: float
 ) -> list[RequestTotals]:
-    """Return each domain's requests of the last hour, or before and after a recent update."""
+    """Return each domain's request totals for the hour before `end_s`.
+
+    If `history` has an update within the last 11 hours, returns two totals instead: the hour before
+    the last update, and the time since.
+    """
     spans = {"in the last hour": (end_s - _HOUR_S, end_s + 60)}
     if time.time() - end_s > 60:
         spans = {"in the hour before": (end_s - _HOUR_S, end_s + 60)}

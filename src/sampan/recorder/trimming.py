@@ -30,7 +30,11 @@ _SUBJECT_FILTER = "subject IN (SELECT value FROM json_each(?))"
 def expire(
     store: RecorderStore, settings: RecorderSettings, now_s: float, live_subjects: Iterable[str]
 ) -> None:
-    """Delete expired records, samples and subjects; `live_subjects` are retained."""
+    """Delete expired records, samples, requests and subjects, except `live_subjects`.
+
+    Records from the future get the current time, and future slots are deleted. The records of live
+    subjects expire too.
+    """
     oldest_s = now_s - settings.keep_s
     with store.transaction() as connection:
         connection.execute("DELETE FROM records WHERE time < ?", (oldest_s,))
@@ -49,7 +53,10 @@ def expire(
 
 
 def trim_to_limit(store: RecorderStore, settings: RecorderSettings) -> None:
-    """Trim the database to its size limit, in small transactions so that readers can run."""
+    """Trim the database to its size limit, in small transactions so that readers can run.
+
+    The target is 90% of the limit minus a reserve. Vacuums the file if it is over 5% above that.
+    """
     limit_bytes = settings.max_bytes * 9 // 10 - RESERVED_BYTES  # the rest is for the WAL
     while True:
         with store.transaction() as connection:
@@ -62,7 +69,12 @@ def trim_to_limit(store: RecorderStore, settings: RecorderSettings) -> None:
 
 
 def _evict_batch(connection: Connection, limit_bytes: int) -> bool:
-    """Delete about a twelfth of the file; return False if there was nothing to delete."""
+    """Delete a batch of old data; return False if there was nothing to delete.
+
+    If samples and requests exceed half the limit, deletes the oldest quarter of one resolution.
+    Otherwise deletes the chosen subjects' oldest records, up to half of them or a twelfth of the
+    limit, and short-lived subjects that are left empty.
+    """
     tiers = []
     for table in _SLOTTED_TABLES:
         query = f"SELECT count(*), step, min(slot), max(slot), ? FROM {table} GROUP BY step"  # noqa: S608
@@ -90,7 +102,11 @@ def _evict_batch(connection: Connection, limit_bytes: int) -> bool:
 
 
 def _choose_subjects(connection: Connection) -> list[str]:
-    """Return the subjects whose oldest records are evicted next."""
+    """Return the subjects whose oldest records are evicted next.
+
+    That is the largest long-lived subject if it outweighs all short-lived ones together. Otherwise
+    it is the short-lived subjects: those of one image if it has over half their size, or else all.
+    """
     rows = connection.execute(_SELECT_SIZES, (_SHORT_LIVED_S,)).fetchall()
     long_lived = [
         (size, subject) for subject, size, is_short_lived, _ in rows if not is_short_lived

@@ -32,7 +32,7 @@ class Watches(Collaborator):
     _completed: dict[str, ProblemWatch] = field(default_factory=dict)  # since `take_entries`
 
     async def poll(self) -> None:
-        """Start each watch that isn't still running, and wait briefly for the results."""
+        """Start each watch that isn't still running, and wait up to a second for the results."""
         await self._await_results()  # running watches may return results from before this call
         for watch in (*self.builtin, *self.registered):
             task = self._tasks.get(watch.name)
@@ -51,6 +51,7 @@ class Watches(Collaborator):
                 await asyncio.wait([task], timeout=remaining_s)
 
     async def _run_watch(self, watch: ProblemWatch) -> None:
+        """Run a watch and store its findings for `take_entries`; log any exception instead."""
         try:
             self._findings[watch.name] = await watch.find()
         except Exception:  # task boundary: the watch's problems remain unchanged
@@ -74,6 +75,7 @@ class Watches(Collaborator):
 
 
 def _make_entry(finding: ProblemFinding, watch: str) -> FactEntry:
+    """Return a finding as a sanitized `failed` fact, dated now, with its containers' services."""
     failure = RecordedFact(
         Subject=sanitize_line(finding.subject),
         Kind=facts.FAILED,
@@ -87,5 +89,6 @@ def _make_entry(finding: ProblemFinding, watch: str) -> FactEntry:
 
 
 def _make_resolution(subject: str, watch: ProblemWatch) -> RecordedFact:
+    """Return a `succeeded` fact, dated now, with the watch's wording for a resolution."""
     summary = watch.mended if isinstance(watch.mended, str) else watch.mended(subject)
     return RecordedFact(Subject=subject, Kind=facts.SUCCEEDED, Time=time.time(), What=summary)

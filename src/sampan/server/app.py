@@ -172,6 +172,7 @@ class ApiServer:
     async def _start_listener(
         self, listener: socket.socket, protocol_factory: Callable[[], asyncio.Protocol]
     ) -> asyncio.Server:
+        """Start accepting on a unix or TCP socket, and register the server for `close`."""
         loop = asyncio.get_running_loop()
         if listener.family == socket.AF_UNIX:
             # Python 3.13 would remove the socket file, even if systemd created it.
@@ -198,7 +199,11 @@ class ApiServer:
         self._server.hangups.close()
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Handle a request: convert failures to error responses, and add the engine's headers."""
+        """Handle a request: convert failures to error responses, and add the engine's headers.
+
+        Attributes events to the client. A ConnectionError closes the connection without a response,
+        and a refused upgrade closes it after the response.
+        """
         connection = cast("ClientConnection", request.protocol)
         try:
             with (
@@ -225,6 +230,7 @@ class ApiServer:
     async def _dispatch(self, request: web.BaseRequest) -> web.StreamResponse:
         """Route the request, enforce the socket's level, call the handler and record metrics.
 
+        Answers OPTIONS with 200, redirects a path with `//`, and honours `Expect: 100-continue`.
         Calls `ensure_free_space` before routes that need disk space. Raises PageNotFound,
         SocketLevelExceeded, or Unavailable during shutdown.
         """
@@ -295,6 +301,7 @@ def _make_request(
     writer: AbstractStreamWriter,
     task: "asyncio.Task[None]",
 ) -> web.BaseRequest:
+    """Create aiohttp's request, with the body size limited to BODY_LIMIT_BYTES."""
     loop = asyncio.get_running_loop()
     return web.BaseRequest(
         message, payload, protocol, writer, task, loop, client_max_size=BODY_LIMIT_BYTES

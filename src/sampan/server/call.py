@@ -184,6 +184,7 @@ class EngineCall(Struct, frozen=True):
 
 
 def _parse_platform(text: str) -> Platform:
+    """Parse `os/arch[/variant]`, or a JSON object with `os`, `architecture` and `variant`."""
     if text.startswith("{"):
         parts = codec.decode(text.encode(), dict[str, Any])
         names = ("os", "architecture", "variant")

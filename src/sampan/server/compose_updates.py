@@ -42,10 +42,14 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         return [json_route("GET /sampan/projects/{name}/updating", self._list_updating)]
 
     async def _list_updating(self, call: EngineCall) -> list[str]:
+        """Return the IDs of the project's containers that an update is about to replace."""
         return [old.id for old in self.updates.list_in_progress(call.subject)]
 
     def wrap(self, routes: Iterable[EngineRoute]) -> list[EngineRoute]:
-        """Return the routes, with wrapped handlers for those that Compose calls in an update."""
+        """Return the routes, with wrapped handlers for those that Compose calls in an update.
+
+        All routes under `/containers/{id}` also resolve the IDs of dropped successors.
+        """
         wrappers: dict[str, _Wrapper] = {
             "GET /containers/json": self._list,
             "POST /containers/{id}/stop": partial(self._skip_step, ComposeStep.STOPPED),
@@ -103,7 +107,9 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
     async def _create(self, handler: Handler, call: EngineCall) -> web.StreamResponse:
         """Begin a rolling update if Compose creates a replacement; else create normally.
 
-        If a rolling update is impossible, the response has a warning with the reason.
+        Sampan's own client and API versions before 1.44 always create normally. If a rolling update
+        is impossible, the response has a warning with the reason. The update is abandoned if the
+        client has disconnected. Raises Conflict if the name belongs to a running update.
         """
         agent = _read_user_agent(call)
         name = call.text("name")
@@ -151,10 +157,12 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         return await handler(call)
 
     async def _put_archive(self, handler: Handler, call: EngineCall) -> web.StreamResponse:
+        """Create a dropped successor again, then call `handler` for the current container."""
         # Secrets are copied before the start.
         return await handler(await self._renew_successor(call))
 
     async def _attach(self, handler: Handler, call: EngineCall) -> web.StreamResponse:
+        """Record an attach for the waiting updates, then call `handler`."""
         if self.updates.waiting and not call.is_restricted:
             self.updates.record_attach(call.subject, _read_user_agent(call))
         return await handler(call)
@@ -211,6 +219,7 @@ def _read_user_agent(call: EngineCall) -> str:
 
 
 def _read_project(label_filters: Iterable[str]) -> str:
+    """Return the project that a Compose label filter names, or ""."""
     for label in label_filters:
         if label.startswith(_PROJECT_FILTER):
             return label.removeprefix(_PROJECT_FILTER)

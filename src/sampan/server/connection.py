@@ -110,7 +110,7 @@ class ClientConnection(web.RequestHandler):
         return self._gate.is_direct_http2
 
     def identify_client(self) -> str:
-        """Return `pid:N` for the process at the other end of a unix socket, else its address."""
+        """Return `pid:N` for a unix socket's peer, a TCP peer's IP address, or "unknown"."""
         peer = self._socket.get_extra_info("peername")
         if isinstance(peer, tuple):
             return str(peer[0])
@@ -119,7 +119,11 @@ class ClientConnection(web.RequestHandler):
         return f"pid:{process[0]}" if process and process[0] else "unknown"
 
     def find_cause(self) -> Cause:
-        """Return the client as the cause of events: its user and program, or its address."""
+        """Return the client as the cause of events, cached per connection.
+
+        That is a restricted socket's name and level, a TCP peer's address and certificate name, or
+        a local process's user and program.
+        """
         if self._cause is None:
             peer = self._socket.get_extra_info("peername")
             if self.access:
@@ -152,13 +156,12 @@ class ClientConnection(web.RequestHandler):
         self.mark_disconnected()
 
     def mark_disconnected(self) -> None:
-        """Complete `disconnected`, so that long calls stop: the client disconnected or the server
-        stops.
-        """
+        """Complete `disconnected`, so that long calls stop. Idempotent; the socket remains open."""
         if not self.disconnected.done():
             self.disconnected.set_result(None)
 
     def data_received(self, data: bytes) -> None:
+        """Record progress, and feed the parser through the gate; pause at MAX_BUFFERED_BYTES."""
         self.record_progress()
         if self._waiter is not None and not self._messages:
             self._gate.expect_next_request()  # idle: the last request is complete
@@ -178,7 +181,11 @@ class ClientConnection(web.RequestHandler):
         self._stalled_s = 0.0
 
     def check_progress(self, elapsed_s: float, timeout_s: float) -> None:
-        """Add `elapsed_s` to the time that the client has stalled; disconnect it at `timeout_s`."""
+        """Add `elapsed_s` to the time that the client has stalled; disconnect it at `timeout_s`.
+
+        A client stalls while unsent output doesn't move, a thread waits for it, or its request body
+        is incomplete. Otherwise the time is reset. A disconnect is logged.
+        """
         self.parse_upload()  # needed to tell whether the body is complete
         previous_unsent, self._unsent_bytes = (
             self._unsent_bytes,
@@ -255,7 +262,11 @@ class ClientConnection(web.RequestHandler):
         return cast("socket.socket", self._socket.get_extra_info("socket").dup())
 
     def eof_received(self) -> bool | None:  # type: ignore[override]  # aiohttp says None
-        """Handle a half-close; return True to keep the socket open for a pending response."""
+        """Handle a half-close; return True to keep the socket open for a pending response.
+
+        After an ordinary request, also completes `disconnected` and closes after the response. An
+        idle connection or an incomplete body returns None.
+        """
         self.parse_upload()
         if self.upgrading:
             self._saw_eof = True
@@ -293,6 +304,7 @@ class ClientConnection(web.RequestHandler):
 
 
 def _identify_process(pid: int, uid: int) -> Cause:
+    """Return a cause with the uid and, if /proc has them, the program name and login uid."""
     program = ""
     login_uid = _UNSET_LOGIN_UID
     with suppress(OSError):  # the process exited, or the kernel has no loginuid
@@ -304,6 +316,7 @@ def _identify_process(pid: int, uid: int) -> Cause:
 
 
 def _set_send_buffer(sock: socket.socket, size_bytes: int) -> None:
+    """Set SO_SNDBUF, ignoring errors."""
     with suppress(OSError):  # the client has disconnected
         sock.setsockopt(*_SEND_BUFFER_OPTION, size_bytes)
 

@@ -59,6 +59,7 @@ STATUS_BY_ERROR: dict[type[SampanError], int] = {
 
 
 def find_status(error: SampanError) -> int:
+    """Return the HTTP status of the error's nearest mapped base class, or 500."""
     for kind in type(error).__mro__:
         if kind in STATUS_BY_ERROR:
             return STATUS_BY_ERROR[kind]
@@ -71,6 +72,7 @@ def describe_error(error: SampanError) -> str:
 
 
 def make_error_response(error: SampanError) -> web.Response:
+    """Return `{"message": ...}` with the error's hint and HTTP status; a 304 has no body."""
     status = find_status(error)
     if status == 304:
         return web.Response(status=304)
@@ -82,13 +84,19 @@ def make_error_response(error: SampanError) -> web.Response:
 
 
 def describe_failure(error: Exception, *, operation: str) -> dict[str, object]:
-    """Return a failure as an in-stream error object, for use after the headers were sent."""
+    """Return `{"Status": ..., "Message": ...}` for a failure after the headers were sent.
+
+    An unexpected error is logged.
+    """
     failure = convert_error(error, operation=operation)
     return {"Status": find_status(failure), "Message": describe_error(failure)}
 
 
 def convert_error(error: Exception, *, operation: str) -> SampanError:
-    """Convert any exception to a SampanError; log an unexpected one with its traceback."""
+    """Return a SampanError as is, an OSError as SystemFailed, and any other as Internal.
+
+    Logs the traceback, except for a SampanError or ENOSPC.
+    """
     if isinstance(error, SampanError):
         return error
     if isinstance(error, OSError) and error.errno == errno.ENOSPC:

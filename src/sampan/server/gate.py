@@ -93,7 +93,11 @@ class UpgradeGate:
                 return self._feed_body(data)
 
     def _feed_head(self, data: bytes) -> bytes:
-        """Collect a request's head, then return the bytes that the HTTP parser may see."""
+        """Collect a request's head, then choose the state and return the bytes for the parser.
+
+        Returns b"" until the head is complete or exceeds MAX_HEAD_BYTES. A chunked request is never
+        an upgrade, and the HTTP/2 preface yields the synthetic gRPC request.
+        """
         search_start = max(0, len(self._head) - len(_HEAD_END))
         self._head += data
         end = self._head.find(_HEAD_END, search_start)

@@ -74,6 +74,7 @@ class RawStream(asyncio.Protocol):
     # --- called by the transport ------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
+        """Buffer the input unless it is being discarded; pause reading at MAX_BUFFER_BYTES."""
         self._connection.record_progress()
         if self._discarding:
             return
@@ -83,12 +84,14 @@ class RawStream(asyncio.Protocol):
             self._transport.pause_reading()
 
     def eof_received(self) -> bool:
+        """Mark the end of input, keep the socket open, and abort it when the client hangs up."""
         self._eof = True
         self._changed.set()
         self._connection.hangups.watch(self._descriptor, self._transport.abort)
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Wake readers and writers, and pass the loss on to the HTTP connection."""
         self._connection.hangups.unwatch(self._descriptor)
         self._eof = True
         self._changed.set()
@@ -155,7 +158,11 @@ def choose_content_type(call: EngineCall, *, tty: bool) -> str:
 
 
 async def upgrade(call: EngineCall, *, tty: bool) -> RawStream:
-    """Respond 101 (200 if the client requested no upgrade) and take over the socket."""
+    """Take over the socket, and respond 101, or 200 if the client requested no upgrade.
+
+    The response has the stream's content type and the engine's headers. Raises ConnectionResetError
+    if the client is gone.
+    """
     content_type = choose_content_type(call, tty=tty)
     stream = RawStream(call.connection)
     if call.request.headers.get("Upgrade"):
@@ -171,7 +178,11 @@ async def upgrade(call: EngineCall, *, tty: bool) -> RawStream:
 
 
 async def bridge(stream: ClientStream, session: HijackedProcess) -> None:
-    """Copy bytes both ways until output ends or the client disconnects. Closes the stream."""
+    """Copy bytes both ways until output ends or the client disconnects.
+
+    Closes the stream. The end of input closes the process's stdin. A ConnectionError is ignored,
+    and `session` isn't closed.
+    """
     inbound = asyncio.ensure_future(_copy_input(stream, session))
     try:
         with suppress(ConnectionError):

@@ -45,7 +45,10 @@ class SocketInlet(DirectSource):
         raise StopAsyncIteration
 
     def open(self) -> bool:
-        """Take the socket from the event loop; return False if the parser has the body."""
+        """Take the socket from the event loop; return False if the parser has the body.
+
+        A later disconnect interrupts `read`.
+        """
         if not self._connection.has_buffered_upload:
             return False
         self._socket, early_data = self._connection.detach_upload()
@@ -57,7 +60,11 @@ class SocketInlet(DirectSource):
         return True
 
     def read(self, size: int, /) -> bytes:
-        """Return up to `size` bytes, waiting for at least one; b"" at the end of the body."""
+        """Return up to `size` decoded bytes, waiting for at least one; b"" at the end of the body.
+
+        The end of the body schedules `close`. Raises InvalidArgument for malformed chunks,
+        Cancelled, or ConnectionResetError.
+        """
         parts = []
         while size and not self._is_eof:
             if self._chunk_remaining and self._offset < len(self._data):

@@ -15,7 +15,9 @@ RECURSIVE_READ_ONLY_SINCE = ApiVersion(1, 44)  # read-only bind mounts are recur
 def adapt_request(request: CreateRequest, version: ApiVersion) -> CreateRequest:
     """Return the create request as `version` meant it.
 
-    Raises InvalidArgument for options that Docker refuses in that version.
+    From 1.52, the container's MacAddress is dropped. Before 1.44, the health check's StartInterval
+    and newer host settings are dropped, and so are endpoint MAC addresses unless the container has
+    one. Raises InvalidArgument for options that Docker refuses in that version.
     """
     if version >= (1, 52):  # the MAC address belongs to an endpoint, not the container
         return msgspec.structs.replace(request, MacAddress="")
@@ -34,7 +36,7 @@ def adapt_request(request: CreateRequest, version: ApiVersion) -> CreateRequest:
 
 
 def list_port_warnings(request: CreateRequest, version: ApiVersion) -> list[str]:
-    """Return a warning for ports that are published with an empty list of bindings."""
+    """Return one warning for all ports with an empty list of bindings; none before API 1.52."""
     bindings = request.HostConfig.PortBindings or {}
     empty = sorted(
         str(port)
@@ -52,7 +54,10 @@ def list_port_warnings(request: CreateRequest, version: ApiVersion) -> list[str]
 
 
 def _reject_newer_options(request: CreateRequest, host: HostSettings, version: ApiVersion) -> None:
-    """Raise InvalidArgument for options that are newer than `version`."""
+    """Raise InvalidArgument for options that are too new for a `version` before 1.45.
+
+    These are a volume subpath and, before 1.44, several endpoints or ReadOnlyForceRecursive.
+    """
     endpoints = request.NetworkingConfig.EndpointsConfig or {}
     if version < (1, 44) and len(endpoints) > 1:
         names = ", ".join(endpoints)
@@ -78,7 +83,11 @@ def _drop_mac_addresses(request: CreateRequest) -> CreateRequest:
 
 
 def _adapt_host(host: HostSettings, version: ApiVersion) -> HostSettings:
-    """Return the host settings as a client of this API version means them."""
+    """Return the host settings as a client of this API version means them.
+
+    Drops Annotations before 1.43, ConsoleSize and newer mount options before 1.42, and AutoRemove
+    before 1.25. Before 1.40, IpcMode defaults to "shareable".
+    """
     changes: dict[str, object] = {}
     if version < (1, 43):
         changes["Annotations"] = None
@@ -93,7 +102,7 @@ def _adapt_host(host: HostSettings, version: ApiVersion) -> HostSettings:
 
 
 def _adapt_mount(mount: Mount, version: ApiVersion) -> Mount:
-    """Drop the options that belong to other types of mounts, or to later versions."""
+    """Drop CreateMountpoint, NonRecursive before 1.40, and other types' volume or tmpfs options."""
     bind = mount.BindOptions
     if bind is not None:
         is_always_recursive = version < (1, 40)

@@ -80,6 +80,7 @@ class EngineMetrics:
         self._register_info_gauge(info())
 
     def _make_histogram(self, name: str, description: str, actions: Iterable[str]) -> Histogram:
+        """Register a histogram with an `action` label, and export each action from the start."""
         histogram = Histogram(name, description, ("action",), registry=self._registry)
         for action in actions:
             histogram.labels(action)  # exported before the first use, as in dockerd
@@ -105,7 +106,10 @@ class EngineMetrics:
         gauge.labels(**labels).set(1)
 
     def observe(self, method: str, route: str, status: int, seconds: float) -> None:
-        """Record a completed request; `route` is its template."""
+        """Record a completed request's duration; `route` is its template.
+
+        Container and network actions also go into their own histograms, and builds are counted.
+        """
         key = method, route
         if key in CONTAINER_ACTIONS:
             self._actions.labels(CONTAINER_ACTIONS[key]).observe(seconds)
@@ -156,11 +160,13 @@ class MetricsServer:
         self._listener = await loop.create_server(self._server, sock=listener)
 
     async def close(self) -> None:
+        """Stop accepting, and give running requests a second to finish."""
         if self._listener is not None:
             self._listener.close()
         await self._server.shutdown(1.0)
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Serve /metrics in Prometheus' text format, and 404 for any other path."""
         if request.path != "/metrics":
             return web.Response(status=404, text="404 page not found\n")
         headers = {"Content-Type": "text/plain; version=0.0.4; charset=utf-8"}

@@ -84,7 +84,7 @@ async def _maybe_await(result: object) -> object:
 
 
 def _compile_template(template: str) -> re.Pattern[str]:
-    """Compile a route template to a regex with a named group for each parameter."""
+    """Compile a route template to a regex with a named, non-empty group for each parameter."""
     parts = []
     position = 0
     for parameter in _PARAMETER.finditer(template):
@@ -124,7 +124,7 @@ class RouteTable:
     def find(
         self, method: str, path: str, version: ApiVersion
     ) -> tuple[EngineRoute, Mapping[str, str]] | None:
-        """Return the matching route and its path parameters, or None."""
+        """Return the route and its path parameters, or None; skip routes newer than `version`."""
         literal = self._literal.get((method, path))
         if literal is not None and version >= literal.since:
             return literal, {}

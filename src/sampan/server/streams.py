@@ -102,6 +102,7 @@ async def send_bytes(
 
 
 async def _close(items: AsyncIterator[Any]) -> None:
+    """Call the iterator's `aclose`, if it has one."""
     close = getattr(items, "aclose", None)
     if close is not None:
         await close()

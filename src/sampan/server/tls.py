@@ -48,12 +48,14 @@ class TlsLink(asyncio.Protocol):
     # --- called by the socket's transport -----------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Store the socket, and abort it unless the handshake completes within 20 s."""
         assert isinstance(transport, asyncio.Transport)
         self._lower = transport
         loop = asyncio.get_running_loop()
         self._handshake_timer = loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
 
     def data_received(self, data: bytes) -> None:
+        """Advance the handshake or deliver decrypted data; answer non-TLS with 400 and close."""
         if not self._has_received_data and data[0] != _HANDSHAKE_RECORD:
             self._lower.write(_PLAIN_HTTP_RESPONSE)
             self._lower.close()
@@ -85,7 +87,10 @@ class TlsLink(asyncio.Protocol):
     # --- internal -----------------------------------------------------------------------------
 
     def _do_handshake(self) -> None:
-        """Advance the TLS handshake, and start the protocol above once it is complete."""
+        """Advance the TLS handshake, and start the protocol above once it is complete.
+
+        A failure is logged, sends the TLS alert, and closes the socket.
+        """
         if self._lower.is_closing():
             return
         try:
@@ -130,7 +135,10 @@ class TlsTransport(asyncio.Transport):
     # --- called by the link -------------------------------------------------------------------
 
     def deliver(self) -> None:
-        """Hand decrypted bytes to the protocol, until it pauses reading."""
+        """Hand decrypted bytes to the protocol, until it pauses reading; flush pending output.
+
+        A close_notify becomes `eof_received`, and a TLS error aborts the connection.
+        """
         while not (self._paused or self._eof or self._lower.is_closing()):
             try:
                 data = self._tls.read(READ_BYTES)
@@ -152,6 +160,7 @@ class TlsTransport(asyncio.Transport):
         self.protocol.connection_lost(exc)
 
     def _handle_eof(self) -> None:
+        """Report the end of input, and close unless the protocol keeps the connection open."""
         self._eof = True
         if not self.protocol.eof_received():
             self.close()
@@ -164,6 +173,7 @@ class TlsTransport(asyncio.Transport):
     # --- asyncio.Transport --------------------------------------------------------------------
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Return `sslcontext`, `ssl_object` or `peercert`, or else the socket's information."""
         match name:
             case "sslcontext":
                 return self._tls.context
@@ -200,12 +210,14 @@ class TlsTransport(asyncio.Transport):
             self._lower.pause_reading()
 
     def resume_reading(self) -> None:
+        """Resume reading if paused, and schedule the delivery of buffered data."""
         if self._paused:
             self._paused = False
             self._lower.resume_reading()
             asyncio.get_running_loop().call_soon(self.deliver)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Encrypt and send the data; drop it silently after `write_eof` or while closing."""
         if self.is_closing() or self._eof_sent:
             return
         view = memoryview(data)
@@ -220,7 +232,7 @@ class TlsTransport(asyncio.Transport):
         return True
 
     def write_eof(self) -> None:
-        """Send close_notify; reading continues."""
+        """Deliver buffered input, then send close_notify once; reading continues."""
         if self._eof_sent or self.is_closing():
             return
         self._eof_sent = True

@@ -73,10 +73,10 @@ def make_cache_document(
     layers: Mapping[Digest, Descriptor],
     read_blob: Callable[[Digest], bytes],
 ) -> CacheDocument:
-    """Return the document of the steps, without those whose layer isn't in `layers`.
+    """Return the document of the steps that made an image, one for each key.
 
-    `layers` are the blobs at the document's destination, by diff id; `read_blob` returns a config's
-    bytes.
+    Omits steps whose layer isn't in `layers`, the blobs at the document's destination by diff id.
+    `read_blob` returns a config's bytes.
     """
     blobs = dict.fromkeys(layers.values())
     indexes = {blob: index for index, blob in enumerate(blobs)}
@@ -125,7 +125,7 @@ def encode(document: CacheDocument) -> bytes:
 
 
 def decode(data: bytes) -> CacheDocument:
-    """Decode and check a cache document. Raises BadCacheDocument."""
+    """Decode a cache document. Raises BadCacheDocument for bad JSON, version or layer indexes."""
     try:
         document = msgspec.json.decode(data, type=CacheDocument)
     except (msgspec.MsgspecError, RecursionError) as error:
@@ -154,9 +154,10 @@ def embed_steps(
 
 
 def extract_inline_cache(config: bytes, layers: tuple[Descriptor, ...]) -> CacheDocument | None:
-    """Return the cache inside an image's config, or None; `layers` are the image's blobs.
+    """Return the cache inside an image's config, or None; `layers` become its blobs.
 
-    Raises BadCacheDocument.
+    Raises BadCacheDocument if it is malformed, exceeds MAX_BYTES, or doesn't fit the image's
+    layers.
     """
     try:
         compressed = msgspec.json.decode(config, type=dict[str, object]).get(INLINE_KEY)

@@ -77,7 +77,11 @@ class ImageHistory:
 
 
 def find_next_entry(image: ImageSpec, base: ImageSpec, record: StepRecord) -> History | None:
-    """Return this step's history entry if `image` is `base` followed by the step; else None."""
+    """Return this step's history entry if `image` is `base` followed by the step; else None.
+
+    The entry must have a creation time, equal to the step's epoch if that is set, and its layer
+    must exist.
+    """
     count = len(base.history)
     layers = base.rootfs.diff_ids
     if list(map(_normalize_entry, image.history[:count])) != list(
@@ -107,7 +111,11 @@ def _normalize_entry(entry: History) -> History:
 
 
 def _normalize_command(entry: History) -> str:
-    """Return an entry's command in one form for both builders."""
+    """Return an entry's command in one form for both builders.
+
+    Removes `#(nop)` and `# buildkit`, prefixes classic commands with RUN, replaces a COPY's source
+    names with their hash, and sorts EXPOSE's ports, adding the protocol.
+    """
     if entry.comment == _BUILDKIT_COMMENT:
         text = entry.created_by.removesuffix(" # buildkit")
     else:

@@ -139,7 +139,10 @@ class CacheWithImports(CacheView, kw_only=True):
         return LocalLayer(rootfs.diff_ids[0], local_blob)
 
     def _get_base(self, step: ExportedStep, key: CacheKey) -> Image | None:
-        """Return the image that an imported step builds on; raise if `key` has another."""
+        """Return the image that an imported step builds on, or None for scratch.
+
+        Raises BadCacheDocument if `key` has another base, and NotFound if the image is missing.
+        """
         if step.base != key.parts.base:
             raise BadCacheDocument("a step continues another image")
         return self.images.get(Digest(step.base)) if step.base else None
@@ -152,7 +155,7 @@ class CacheWithImports(CacheView, kw_only=True):
         base: Image | None,
         lease: Lease,
     ) -> ImageState:
-        """Unpack an imported step's layers and add its image to the image store."""
+        """Unpack an imported step's layers; store its image as a locally built child of `base`."""
         usage = self.unpacker.ensure_unpacked(spec.rootfs.diff_ids, layers, lease=lease)
         image = self.images.add(
             config,

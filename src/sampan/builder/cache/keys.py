@@ -110,7 +110,10 @@ def _shorten(value: object) -> str:
 
 
 def _summarize_files(files: Mapping[str, str]) -> dict[str, str]:
-    """Return short hashes by path, or by directory if there are too many files."""
+    """Return short hashes by path, or by directory above MAX_FILE_HASHES files.
+
+    Directories end in `/`, and are cut to the greatest depth, from 3 to 1, that fits the limit.
+    """
     if len(files) <= MAX_FILE_HASHES:
         return {path: digest[:_HASH_DIGITS] for path, digest in files.items()}
     parents = {path.rpartition("/")[0] for path in files}
@@ -126,5 +129,6 @@ def _summarize_files(files: Mapping[str, str]) -> dict[str, str]:
 
 
 def _hash_json(value: object) -> str:
+    """Return the SHA-256 hex digest of the value's JSON, with sorted keys."""
     encoded = msgspec.json.encode(value, order="deterministic")
     return hashlib.sha256(encoded).hexdigest()

@@ -39,7 +39,11 @@ def collect_inputs(key: CacheKey, step: StepLocation) -> StepInputs:
 
 
 def list_reasons(previous: StepInputs | None, current: StepInputs) -> tuple[Reason, ...]:
-    """Return the differences between a step's last build and this one; at least one."""
+    """Return the differences between a step's last build and this one: 1 to 20 reasons.
+
+    Without a last build the reason is NEVER_CACHED, and without a difference RESULT_GONE. A changed
+    instruction hides changed files and arguments.
+    """
     if previous is None:
         return (Reason(Changed.NEVER_CACHED),)
     reasons: list[Reason] = []

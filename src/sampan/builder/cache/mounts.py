@@ -84,7 +84,7 @@ class CacheMounts:
         self._changed = asyncio.Condition()
 
     def remove_leftovers(self) -> None:
-        """Remove partially created or deleted caches left by a daemon crash. Blocks."""
+        """Create the root, and remove caches that a crash left half-created or deleted. Blocks."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for path in self._root.iterdir():
             if (
@@ -139,7 +139,11 @@ class CacheMounts:
             return number
 
     def _find_free_copy(self, spec: CacheMountSpec) -> int | None:
-        """Return the number of the copy to use, or None if the step has to wait."""
+        """Return the number of the copy to use, or None if the step has to wait.
+
+        `locked` waits until copy 0 is free. `private` takes the first free copy. `shared` takes the
+        first free or shared copy, but waits at a locked one. All wait during a removal.
+        """
         if spec.key in self._removing:
             return None
         holders = self._holders.get(spec.key, {})
@@ -182,7 +186,11 @@ class CacheMounts:
         return path
 
     def _create_copy(self, path: Path, spec: CacheMountSpec, fill: Fill | None) -> None:
-        """Create a cache directory atomically, with the initial content from `fill`."""
+        """Create a cache directory atomically, with the spec's owner and mode.
+
+        `fill` writes the initial content. If a concurrent step has created the directory and
+        written to it, that directory is retained.
+        """
         staging = Path(tempfile.mkdtemp(prefix=_NEW_PREFIX, dir=self._root))
         try:
             if fill is not None:
@@ -198,7 +206,7 @@ class CacheMounts:
             shutil.rmtree(staging, ignore_errors=True)
 
     def _list(self, in_use: frozenset[str]) -> Sequence[CacheDirectory]:
-        """Describe the caches on disk; `in_use` has the keys of the held caches."""
+        """Describe the caches with a readable record; `in_use` has the keys of the held ones."""
         mounts = []
         for directory in sorted(self._root.iterdir()) if self._root.exists() else ():
             try:
@@ -215,7 +223,7 @@ class CacheMounts:
         return mounts
 
     def _remove(self, key: str) -> int:
-        """Delete a cache's directory and return the number of bytes freed."""
+        """Delete a cache's directory and return the bytes freed; 0 for a bad or unknown key."""
         directory = self._root / key
         if not _KEY_PATTERN.fullmatch(key) or not directory.is_dir():
             return 0

@@ -101,7 +101,7 @@ class BuildCache:
         self._running_builds: dict[int, int] = {}  # start times of running builds
         self._pending_uses: dict[str, tuple[int, int]] = {}  # key: (last use, unsaved use count)
         self._pending_locations: dict[str, bytes] = {}  # changes that aren't written yet
-        self._entries: dict[str, CachedStep] | None = None  # see `entries`
+        self._entries: dict[str, CachedStep] | None = None  # see `list_entries`
         self.grown = asyncio.Event()  # set by `record`; cleared by the task that enforces the limit
 
     # --- builds -----------------------------------------------------------------------------
@@ -228,7 +228,7 @@ class BuildCache:
     # --- in a worker ------------------------------------------------------------------------
 
     def _find(self, key: CacheKey, step: StepLocation) -> ImageState | None:
-        """Return a step's cached image, if any, and record the entry's use."""
+        """Return a step's cached image, if any, and record the use and the step's location."""
         state = self._use_entry(key.digest)
         if state is not None and step.text:
             self._record_locations(key, step)
@@ -275,6 +275,7 @@ class BuildCache:
         return state
 
     def _count_use(self, digest: str) -> None:
+        """Count a use of the entry in memory; the next flush writes it."""
         with self._uses_lock:
             _, count = self._pending_uses.get(digest, (0, 0))
             self._pending_uses[digest] = (gotime.now_ns(), count + 1)
@@ -331,7 +332,7 @@ class BuildCache:
         self._flush(bodies)
 
     def _mark_result(self, image: Digest) -> None:
-        """Record the image as the final result of a build."""
+        """Store the image's result marker if it is missing, and reclaim the image for the user."""
         name = f"{RESULT_PREFIX}{image}"
         try:
             self._documents.get(name)

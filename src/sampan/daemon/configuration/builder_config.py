@@ -81,7 +81,10 @@ def _parse_entitlements(value: Any) -> frozenset[str]:
 
 
 def _parse_rule(value: Any) -> CachePruneOptions:
-    """Parse one rule of the build cache's garbage collection policy in daemon.json."""
+    """Parse one rule of the build cache's garbage collection policy in daemon.json.
+
+    The first `unused-for` filter becomes the minimum age.
+    """
     rule = _parse_object(value, {"all", "filter", *_RULE_SIZE_FIELDS})
     sizes = {
         field: _parse_size(rule[name]) for name, field in _RULE_SIZE_FIELDS.items() if name in rule

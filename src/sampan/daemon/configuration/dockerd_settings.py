@@ -32,7 +32,7 @@ def _declare_fixed(
 ) -> list[FixedSetting]:
     """Declare space-separated settings; by default only false or empty values are accepted.
 
-    Each is a name, or `flag/key` where these differ or one is missing.
+    Each entry is a name, or `flag/key` where these differ or one is missing.
     """
     pairs = (name.split("/") if "/" in name else (name, name) for name in names.split())
     return [FixedSetting(Setting(flag, key, kind, "", reason, short), fits) for flag, key in pairs]

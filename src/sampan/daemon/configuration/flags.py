@@ -37,7 +37,12 @@ class HelpRequested(Exception):
 
 
 def parse_arguments(arguments: list[str]) -> dict[str, Any]:
-    """Return the flags' values by DaemonConfig field. Raises InvalidArgument or HelpRequested."""
+    """Return the given flags' values by DaemonConfig field.
+
+    Accepts dockerd's old flag names. Flags of fixed settings are checked, but not returned. Raises
+    HelpRequested, BadDaemonUsage for a malformed command line, and InvalidArgument for a refused
+    value.
+    """
     declared = [
         _make_flag(setting.flag, setting.short, setting) for setting in SETTINGS_BY_FLAG.values()
     ]
@@ -89,7 +94,7 @@ def _parse_flag_values(setting: Setting, values: list[str]) -> Any:
 
 
 def format_usage(defaults: object) -> str:
-    """Return the text of --help; `defaults` has a field for each setting."""
+    """Return the text of --help, without fixed settings; `defaults` has the default values."""
     settings = sorted(
         filter(lambda setting: setting.flag, SETTINGS), key=lambda setting: setting.flag
     )

@@ -47,7 +47,9 @@ class _MissingQuotes(Exception):
 def load_config(arguments: list[str]) -> DaemonConfig:
     """Return the validated configuration from the command line and daemon.json.
 
-    Raises InvalidArgument for an invalid setting or file, and HelpRequested for `--help`.
+    `--rootless` selects the user's XDG paths as defaults. The file may be missing unless
+    `--config-file` is given. Raises InvalidArgument for an invalid setting or file, and
+    HelpRequested for `--help`.
     """
     from_flags = parse_arguments(arguments)
     defaults = _list_rootless_defaults() if from_flags.get("rootless") else {}
@@ -60,7 +62,11 @@ def load_config(arguments: list[str]) -> DaemonConfig:
 def _merge_config(
     path: Path, defaults: dict[str, Any], from_file: dict[str, Any], from_flags: Mapping[str, Any]
 ) -> DaemonConfig:
-    """Build and validate the configuration. Suggest quotes only if they would make it valid."""
+    """Merge defaults, file and flags, in rising precedence, and validate the result.
+
+    A flag's map is merged into the file's by key. The error for an unquoted value suggests quotes
+    only if they would make the configuration valid.
+    """
     try:
         values = defaults | _read_values(path, from_file)
     except _MissingQuotes as error:
@@ -98,9 +104,10 @@ def _list_rootless_defaults() -> dict[str, Any]:
 
 
 def _read_file(path: Path, *, required: bool) -> dict[str, Any]:
-    """Return the file's settings under their current names. Raises InvalidConfig.
+    """Return the file's settings under their current names.
 
-    A missing file yields {} unless it is `required`.
+    A missing file yields {} unless it is `required`. Raises InvalidConfig for an unreadable file,
+    invalid JSON or unknown keys.
     """
     try:
         content = path.read_bytes()
@@ -119,7 +126,10 @@ def _read_file(path: Path, *, required: bool) -> dict[str, Any]:
 
 
 def _flatten(data: Mapping[str, Any]) -> dict[str, Any]:
-    """Rename old keys, lift those of `proxies` to the top, and drop null values."""
+    """Rename old keys, lift those of `proxies` to the top, and drop null values.
+
+    A single `host-gateway-ip` becomes the list `host-gateway-ips`.
+    """
     data = {key: value for key, value in data.items() if value is not None}
     if isinstance(proxies := data.get("proxies"), dict):
         data = {**data, **_flatten(proxies)}
@@ -169,7 +179,10 @@ def _format_go_value(value: Any) -> str:
 
 
 def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the values by DaemonConfig field. Raises InvalidConfig or _MissingQuotes."""
+    """Return the values by DaemonConfig field.
+
+    Raises InvalidConfig or _MissingQuotes. Fixed dockerd settings are checked, but not returned.
+    """
     values = {}
     for key, value in data.items():
         fixed = FIXED_BY_KEY.get(key)
@@ -191,7 +204,7 @@ def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _build_config(values: Mapping[str, Any]) -> DaemonConfig:
-    """Build the config from the settings' values, converting paths and hosts."""
+    """Build the config, converting paths to Path and adding a missing scheme to hosts."""
     converted = dict(values)
     for name in _PATH_FIELDS:
         if name in converted:

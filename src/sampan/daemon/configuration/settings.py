@@ -53,7 +53,11 @@ def setting(
     short: str = "",
     live: bool = False,
 ) -> Any:
-    """Declare a DaemonConfig field as a setting. A class as `default` is used as a factory."""
+    """Declare a DaemonConfig field as a setting.
+
+    A class as `default` is used as a factory. `kind` is inferred from `default` unless given.
+    `flag` and `key` default to the field's name with dashes.
+    """
 
     def describe(name: str) -> Setting:
         dashed = name.replace("_", "-")
@@ -65,6 +69,7 @@ def setting(
 
 
 def _infer_kind(default: Any) -> SettingKind:
+    """Return BOOLEAN, INTEGER or LIST for a bool, int or tuple; otherwise TEXT."""
     match default:
         case bool():
             return SettingKind.BOOLEAN

@@ -143,6 +143,7 @@ def _check_networks(config: DaemonConfig) -> None:
 
 
 def _check_subnet(text: str, version: int) -> None:
+    """Raise InvalidArgument unless the text is a network of this IP version, without host bits."""
     try:
         is_valid = ipaddress.ip_network(text).version == version
     except ValueError:
@@ -152,7 +153,7 @@ def _check_subnet(text: str, version: int) -> None:
 
 
 def _check_bip(text: str) -> None:
-    """Check that `bip` is a host's IPv4 address with a prefix length."""
+    """Raise InvalidArgument unless `bip` is an IPv4 host address with a prefix length."""
     try:
         bridge = ipaddress.IPv4Interface(text if "/" in text else "")
     except ValueError:
@@ -162,6 +163,7 @@ def _check_bip(text: str) -> None:
 
 
 def _check_address(text: str) -> None:
+    """Raise InvalidArgument unless the text is an IPv4 or IPv6 address."""
     try:
         ipaddress.ip_address(text)
     except ValueError:

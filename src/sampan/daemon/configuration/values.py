@@ -22,18 +22,19 @@ def parse_flag_values(kind: SettingKind, values: Sequence[str]) -> Any:
 
 
 def parse_boolean(text: str) -> bool:
+    """Parse a boolean case-insensitively. Raises ValueError for a text outside BOOLEANS."""
     if text.lower() not in BOOLEANS:
         raise ValueError(text)
     return BOOLEANS[text.lower()]
 
 
 def _split_pairs(values: Sequence[str]) -> list[tuple[str, str]]:
-    """Split each `name=value`."""
+    """Split each `name=value` at the first `=`; without one, the value is ""."""
     return [value.partition("=")[::2] for value in values]
 
 
 def _parse_runtime(text: str) -> tuple[str, RuntimeChoice]:
-    """Parse `NAME=PATH` to an OCI runtime's name and its program."""
+    """Parse `NAME=PATH` to an OCI runtime's name and its program. Raises InvalidArgument."""
     name, equals, path = text.partition("=")
     if not (name and equals and path):
         raise InvalidArgument(f"invalid runtime argument: {text}")
@@ -41,7 +42,10 @@ def _parse_runtime(text: str) -> tuple[str, RuntimeChoice]:
 
 
 def _parse_pool(text: str) -> tuple[str, int]:
-    """Parse an address pool, `base=CIDR,size=N`, to its network and prefix length."""
+    """Parse an address pool, `base=CIDR,size=N`, to its network and prefix length.
+
+    Clears the network's host bits. Raises InvalidArgument for other keys or a non-numeric size.
+    """
     parts = dict(part.partition("=")[::2] for part in text.split(","))
     if set(parts) != {"base", "size"} or not parts["size"].isdecimal():
         raise InvalidArgument(f"invalid default address pool: {text}")
@@ -57,7 +61,7 @@ def _normalize_network(text: str) -> str:
 
 
 def _parse_ulimit(text: str) -> tuple[int, int]:
-    """Parse `soft[:hard]`."""
+    """Parse `soft[:hard]`; the hard limit defaults to the soft one. Raises ValueError."""
     soft, colon, hard = text.partition(":")
     return int(soft), int(hard if colon else soft)
 
@@ -133,11 +137,16 @@ _require_array = _require_type(list)
 
 
 def _read_size(value: Any) -> int:
+    """Return bytes from an integer or a string such as "64m"."""
     return parse_size_bytes(value) if isinstance(value, str) else _require_int(value)
 
 
 def _read_runtime(item: Any) -> RuntimeChoice:
-    """Read an entry of `runtimes`: a program, or containerd's shim for runc with its program."""
+    """Read an entry of `runtimes`: a program, or containerd's shim for runc with its program.
+
+    A shim's program is `options.BinaryName`, by default "runc". Raises InvalidArgument for any
+    other `runtimeType`.
+    """
     shim = item.get("runtimeType")
     if shim and shim not in CONTAINERD_NAMES:
         raise InvalidArgument(f"runtimeType can't be {shim}: there is no containerd to run shims")
@@ -146,7 +155,7 @@ def _read_runtime(item: Any) -> RuntimeChoice:
 
 
 def _read_ulimit(item: Any) -> tuple[int, int]:
-    """Return the soft and the hard limit of a ulimit object in daemon.json."""
+    """Return the soft and the hard limit of a ulimit object, whose keys are case-insensitive."""
     limits = {name.lower(): value for name, value in _require_object(item).items()}
     return _require_int(limits["soft"]), _require_int(limits["hard"])
 
@@ -162,7 +171,10 @@ _LIST_VALUED_KEYS = frozenset({"trusted-proxies"})  # an array, or a comma-separ
 
 
 def _read_string_map(value: Any) -> dict[str, str]:
-    """Return a JSON object whose values must all be strings, or raise NonStringValue."""
+    """Return a JSON object whose values must all be strings, or raise NonStringValue.
+
+    An array under `trusted-proxies` is joined with commas.
+    """
     strings = {}
     for name, item in _require_object(value).items():
         is_list = name in _LIST_VALUED_KEYS and isinstance(item, list)

@@ -29,6 +29,7 @@ def make_domain_targets(core: Core) -> DomainTargets:
 
 
 def _find_misplaced_label(files: Sequence[str], service: str) -> str:
+    """Return the wrong key under which the Compose files set the domain login label, or ""."""
     from sampan.daemon.internet.misplaced_labels import read_misplaced_label  # loads YAML
 
     return read_misplaced_label(files, service, DOMAIN_LOGIN)
@@ -36,6 +37,7 @@ def _find_misplaced_label(files: Sequence[str], service: str) -> str:
 
 class DomainWiring:
     def __init__(self, core: Core) -> None:
+        """Subscribe to events, add a problem watch, and load the service if domains are in use."""
         self._core = core
         self._directory = core.instance.data_root / "domains"
         self._domains: Domains | None = None
@@ -52,6 +54,7 @@ class DomainWiring:
         ).exists()
 
     def reconfigure(self, config: DaemonConfig) -> None:
+        """Parse the domain settings, and pass them to the domain service if it is loaded."""
         self._settings = parse_settings(
             config.domains, str(config.config_file.with_name("domains"))
         )
@@ -64,6 +67,7 @@ class DomainWiring:
         return self._settings.folder
 
     def make_routes(self) -> list[EngineRoute]:
+        """Return the routes that list the domains and lift the restriction on a path."""
         return [
             json_route("GET /sampan/domains", lambda _: self.describe()),
             json_route(
@@ -83,9 +87,11 @@ class DomainWiring:
         await self._load().release(name + path.lower())
 
     async def describe(self) -> "list[DomainView]":
+        """Return the state of the domains; [] if the domain service isn't loaded."""
         return await self._domains.describe() if self._domains else []
 
     async def _find_stray_files(self) -> list[ProblemFinding]:
+        """Return findings for unused domain files; [] if the domain service isn't loaded."""
         return await self._domains.list_unused_file_problems() if self._domains else []
 
     def _handle_event(self, event: EngineEvent) -> None:

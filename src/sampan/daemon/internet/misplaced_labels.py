@@ -15,8 +15,9 @@ _MAX_FILE_BYTES = 1 << 20
 
 
 def read_misplaced_label(files: Sequence[str], service: str, label: str) -> str:
-    """Return the wrong key under which the service has `label`, or "". Blocks.
+    """Return the wrong key under which the service has `label`, or "".
 
+    Blocks. A later file's finding wins, and a `!reset` of `deploy.labels` clears earlier ones.
     `include`, `extends` and interpolation are not applied. Missing or invalid files are skipped,
     because the client may have run on another host.
     """
@@ -31,7 +32,7 @@ def read_misplaced_label(files: Sequence[str], service: str, label: str) -> str:
 
 
 def _read_regular_file(name: str) -> bytes:
-    """Return a regular file's content; empty for a device, a pipe or a huge file."""
+    """Return a regular file's content; empty for any other file type, or above 1 MiB."""
     path_fd = os.open(name, os.O_PATH | os.O_CLOEXEC)
     try:
         info = os.fstat(path_fd)
@@ -50,6 +51,7 @@ def _resets_labels(document: YamlDocument, service: str) -> bool:
 
 
 def _find_in_tree(tree: object, service: str, label: str) -> str:
+    """Return the wrong key under which the service has `label` in one document, or ""."""
     definition = _get_mapping(_get_mapping(tree, "services"), service)
     labels = _get_mapping(definition, "deploy").get("labels")
     keys = [str(entry) for entry in labels] if isinstance(labels, list | dict) else []
@@ -57,5 +59,6 @@ def _find_in_tree(tree: object, service: str, label: str) -> str:
 
 
 def _get_mapping(tree: object, key: str) -> Mapping[str, Any]:
+    """Return `tree[key]` if both are mappings, else {}."""
     value = tree.get(key) if isinstance(tree, dict) else None
     return value if isinstance(value, dict) else {}

@@ -28,6 +28,7 @@ def make_container_sockets(
 
 
 def _find_misplaced_label(files: Sequence[str], service: str) -> str:
+    """Return the wrong key under which the Compose files set the socket label, or ""."""
     from sampan.daemon.internet.misplaced_labels import read_misplaced_label  # loads YAML
 
     return read_misplaced_label(files, service, SOCKET)

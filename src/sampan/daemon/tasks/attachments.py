@@ -59,7 +59,10 @@ class SwarmNetworkAttacher:
         return self._addresses[task_id]
 
     async def _request_task(self, request: AttachmentRequest) -> str:
-        """Return the id of the attachment task; retry while managers return a completed one."""
+        """Return the id of the attachment task, and set its join deadline.
+
+        Retries while managers return a completed task.
+        """
         while True:
             task_id = await self._call_manager(request)
             if task_id not in self._completed:
@@ -89,7 +92,10 @@ class SwarmNetworkAttacher:
         self._wake_waiters()
 
     async def wait_for_departure(self, task: Task, container_id: str) -> None:
-        """Wait until the container has left the network, or has failed to join in time."""
+        """Wait until the container has left the network, or has failed to join in time.
+
+        Then marks the task as completed, so that `attach` requests a new one.
+        """
         network_id = task.networks[0].network_id
         loop = asyncio.get_running_loop()
         if task.id not in self._join_deadlines:

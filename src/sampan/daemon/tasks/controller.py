@@ -129,7 +129,8 @@ class ContainerController(Collaborator):
     async def _pull(self, image: str) -> str:
         """Fetch the image from other nodes, else its registry, else a manager.
 
-        Returns the image id to run, or "" to run the image by its name. Raises NotFound with the
+        Returns the image id to run, or "" to run the image by its name. An image that is present is
+        pulled again unless it is named by digest; a failed pull is logged. Raises NotFound with the
         registry's reason if the image is still missing.
         """
         reference = parse_tagged(image)
@@ -195,9 +196,7 @@ class ContainerController(Collaborator):
         return True
 
     async def _check_networks(self) -> None:
-        """Raise DependencyNotReady unless the task's networks and its addresses in them exist on
-        this node.
-        """
+        """Raise DependencyNotReady unless this node has the task's networks and IPv4 addresses."""
         network = self.engine.network
         for attachment in self.task.networks:
             name = attachment.network_id
@@ -337,7 +336,7 @@ class ContainerController(Collaborator):
         return ObservedTask(status, tuple(self._list_host_ports(container)))
 
     def _list_host_ports(self, container: Container) -> list[PortConfig]:
-        """Return the task's host-mode ports with their allocated numbers."""
+        """Return the task's host-mode ports with their numbers; omit unallocated ports."""
         host_ports = {
             (port.proto, port.container_port): port.host_port
             for port in container.ports

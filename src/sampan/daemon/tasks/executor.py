@@ -53,6 +53,7 @@ class EngineExecutor(Collaborator):
         await self.feed.apply(networks)
 
     def create_controller(self, task: Task, dependencies: Dependencies) -> TaskController:
+        """Return an attachment controller for an attachment task, else a container controller."""
         if task.spec.NetworkAttachmentSpec is not None:
             return self.attacher.make_controller(task)
         return ContainerController(self.engine, task, lambda: self.node, dependencies)
@@ -113,6 +114,7 @@ async def sweep_tasks(engine: TaskEngine, keep: frozenset[str]) -> None:
 
 
 def describe_engine(info: Info) -> NodeDescription:
+    """Return the node's description from `/info`, with the current host name."""
     return NodeDescription(
         hostname=socket.gethostname(),
         os=info.OSType,

@@ -174,7 +174,10 @@ class SharedImages(Collaborator):
         return [PeerRoute("GET", "/images/{task}/{kind}/{name}", MEMBERS, self._serve_content)]
 
     def make_archive_route(self, store: Store) -> PeerRoute:
-        """Return the route on which a manager sends a node the image of one of its tasks."""
+        """Return the route on which a manager sends a node the image of one of its tasks.
+
+        The response is a `docker save` archive. Access to a private image is checked.
+        """
 
         async def send_archive(call: PeerCall) -> web.StreamResponse:
             request = await call.read_body(ImageQuery)
@@ -193,7 +196,11 @@ class SharedImages(Collaborator):
         return PeerRoute("POST", ARCHIVE_PATH, MEMBERS, send_archive)
 
     async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
-        """Serve a manifest or blob of a task's image to a node that is allowed to have it."""
+        """Serve a manifest or blob of a task's image to a node that is allowed to have it.
+
+        A tag selects the root manifest. Raises Denied, or NotFound for a digest that is missing or
+        not part of the image.
+        """
         params = call.request.match_info
         grant = await self._get_grant(call.node_id, params["task"])
         name = grant.top.digest if ":" not in params["name"] else parse_digest(params["name"])
@@ -300,7 +307,10 @@ class _PeerRepository(Repository):
         scopes: Sequence[str] = (),
         retry: bool = True,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """GET a part of the image from the node; raise on a status outside `expect`."""
+        """GET a part of the image from the node once, ignoring `method` and `body`.
+
+        Raises ErrorResponse for a status outside `expect`, and Unreachable.
+        """
         try:
             async with self._client.request(
                 self._node.addr,

@@ -90,6 +90,10 @@ class _PayloadRenderer:
         return [self._render(kind, *file) for kind, files in self._files.items() for file in files]
 
     def _render(self, kind: str, file: FileTarget, identifier: str, name: str) -> Payload:
+        """Return one file's payload; the defaults are owner 0:0 and mode 0444.
+
+        A relative target is under /run/secrets for a secret, and under / for a config.
+        """
         item = self._get(kind, identifier, name)
         return Payload(
             target=posixpath.join(SECRETS_DIR if kind == "secret" else "/", file.Name),
@@ -101,7 +105,11 @@ class _PayloadRenderer:
         )
 
     def _render_content(self, item: Secret | Config, kind: str) -> bytes:
-        """Decode a secret's or config's data, and expand it if it is a template."""
+        """Decode a secret's or config's data, and expand it if it is a template.
+
+        A template can read the task's environment, secrets and configs. Raises InvalidArgument for
+        bad base64 or a template driver other than `golang`.
+        """
         data = _decode_base64(item.spec.Data)
         templating = item.spec.Templating
         if templating is None or not templating.Name:
@@ -198,7 +206,7 @@ class PayloadFiles:
 
 
 def _write_payload(path: Path, payload: Payload, ids: IdMap | None) -> str:
-    """Write a secret's or config's file with its owner and mode; return the path."""
+    """Replace a secret's or config's file, with its mode and remapped owner; return the path."""
     path.unlink(missing_ok=True)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o400)
     with os.fdopen(descriptor, "wb") as out:
@@ -218,6 +226,7 @@ def _parse_id(text: str, description: str) -> int:
 
 
 def _decode_base64(data: str) -> bytes:
+    """Decode strict base64. Raises InvalidArgument."""
     try:
         return base64.b64decode(data, validate=True)
     except binascii.Error as error:

@@ -110,7 +110,11 @@ class SwarmRoles:
         return self._manager_services.view if self._manager_services else None
 
     async def _leave(self) -> None:
-        """Remove the swarm's containers, networks and files. The agent must have stopped."""
+        """Remove the swarm's containers, networks and files.
+
+        The agent must have stopped. Standalone containers are only disconnected, and moving volumes
+        remain as local volumes.
+        """
         await sweep_tasks(self._engine, frozenset())
         await self._disconnect_containers()
         self._engine.network.attacher = None
@@ -216,7 +220,10 @@ class SwarmRoles:
         return FunctionComponent("agent", partial(self._run_agent, agent))
 
     async def _run_agent(self, agent: Agent) -> None:
-        """Run the agent together with the maintenance of networks and moving volumes."""
+        """Run the agent together with the maintenance of networks and moving volumes.
+
+        Unmounts the tmpfs of secrets and configs when it stops.
+        """
         network = self._engine.network
         moving = self._engine.moving
         try:

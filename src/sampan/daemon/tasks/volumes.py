@@ -115,9 +115,10 @@ class MovingVolumes(Collaborator):
                     await managers.call(volume_locations.COPIED, request)
 
     async def take_over(self, task: Task) -> None:
-        """Fetch the last changes of the task's volumes and claim them.
+        """Fetch the last changes of the task's volumes, claim the volumes and install them.
 
-        Raises DependencyNotReady, OSError.
+        Raises DependencyNotReady while a volume is unavailable or another task writes to it, and
+        OSError.
         """
         for name in map_moving_volumes(task):
             with self._lock(name) as managers:
@@ -219,8 +220,9 @@ class MovingVolumes(Collaborator):
     async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
         """Stream a volume to another node: whole, or the changes since an earlier pass.
 
-        Requires an open offer or a manager's authorization. The final pass raises VolumeBusy while
-        a container can write to the volume.
+        The first byte is INCREMENTAL or FULL. Requires an open offer or a manager's authorization,
+        and a volume without driver options. The final pass raises VolumeBusy while a container can
+        write to the volume.
         """
         request = await call.read_body(VolumeContentRequest)
         managers = self._get_managers()
@@ -263,9 +265,7 @@ class MovingVolumes(Collaborator):
         return [writer for writer in writers if any(mount.name == name for mount in writer.mounts)]
 
     async def _check_no_other_task(self, name: str, task: Task) -> None:
-        """Raise DependencyNotReady while another task can write to the volume; ignore other
-        containers.
-        """
+        """Raise DependencyNotReady while another task's container can write to the volume."""
         for container in await self._list_writers(name):
             if container.control_labels.get(f"{LABEL_PREFIX}.task.id", "") not in {"", task.id}:
                 raise DependencyNotReady(
@@ -301,7 +301,8 @@ class MovingVolumes(Collaborator):
     async def _accept_offer(self, call: PeerCall) -> web.StreamResponse:
         """Fetch a volume that another node offers, install it, and notify the managers.
 
-        Writers are checked again after the transfer, because a container may have started.
+        Raises VolumeNameConflict, NoSuchVolume, or VolumeBusy if a local container can write to the
+        volume before or after the transfer.
         """
         name = (await call.read_body(VolumeOffer)).volume
         with self._lock(name) as managers:
@@ -336,7 +337,7 @@ class MovingVolumes(Collaborator):
     # --- cleanup ----------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Call `clean_up` periodically, until cancelled."""
+        """Call `clean_up` every 10 s until cancelled, ignoring Unavailable."""
         while True:
             await asyncio.sleep(CLEANUP_INTERVAL_S)
             with suppress(Unavailable):
@@ -356,9 +357,10 @@ class MovingVolumes(Collaborator):
                 log.info(fields("volume.stays", volume=name, why=error))
 
     def _discard(self, name: str, action: str) -> None:
-        """Remove a volume that has moved away, or rename it, according to `action`.
+        """Remove a volume that has moved away, or rename it to NAME.left-TIME; forget its copy.
 
-        A volume with user snapshots is always renamed, because snapshots are not transferred.
+        `action` decides, but a volume with user snapshots is always renamed, because snapshots are
+        not transferred.
         """
         if (volume := self.volumes.find(name)) is not None:
             snapshots = VolumeSnapshots(volume).list_all()
@@ -391,7 +393,7 @@ class MovingVolumes(Collaborator):
     def _lock(self, name: str) -> Iterator[ManagerCaller]:
         """Lock the volume and yield the manager client.
 
-        Raises DependencyNotReady if it is already locked.
+        Raises DependencyNotReady if it is already locked, and Conflict outside a swarm.
         """
         managers = self._get_managers()
         if name in self._busy:
@@ -404,6 +406,7 @@ class MovingVolumes(Collaborator):
 
 
 async def _split_first_byte(chunks: AsyncIterator[bytes]) -> tuple[bytes, AsyncIterator[bytes]]:
+    """Return a stream's first byte (b"" if it is empty) and an iterator over the rest."""
     first = await anext(chunks, b"")
 
     async def rest() -> AsyncIterator[bytes]:

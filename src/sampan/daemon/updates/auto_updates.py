@@ -57,7 +57,10 @@ class UpdateWiring:
         self._updater: ImageUpdater | None = None
 
     async def start(self) -> None:
-        """Register the containers, subscribe to events, and start the webhook if configured."""
+        """Register the containers, subscribe to events, and start the webhook if configured.
+
+        Also registers the problem watch for failing automatic updates.
+        """
         for container in self._core.containers.list_all():
             self._register_container(container)
         events = self._core.events
@@ -71,6 +74,7 @@ class UpdateWiring:
         self._config = config
 
     async def _list_failing(self) -> list[ProblemFinding]:
+        """Return the findings for failing automatic updates; [] if the updater isn't loaded."""
         return await self._updater.list_failing() if self._updater else []
 
     async def pull(self, name: Reference) -> None:
@@ -78,7 +82,10 @@ class UpdateWiring:
         await self._ensure_updater().checker.pull_named(name)
 
     async def export(self) -> UpdateDocuments:
-        """Return the stored update history and webhook documents, by kind and key."""
+        """Return the stored update history and webhook documents, by kind and key.
+
+        Kinds without documents are omitted.
+        """
         exported: dict[str, dict[str, str]] = {}
         for kind in _BACKED_UP_KINDS:
             if rows := await self._core.workers.run(
@@ -109,7 +116,10 @@ class UpdateWiring:
             log.warning(fields("update.hook_not_served", why=error.message))
 
     def _handle_event(self, event: EngineEvent) -> None:
-        """Pass a container lifecycle event to the updater and the reconnector."""
+        """Register a created container, report a rename to the updater, wake the reconnector.
+
+        Ignores all events except a container's create, start, rename, unpause and destroy.
+        """
         if event.type != "container" or event.action not in _LIFECYCLE_ACTIONS:
             return
         container = self._core.containers.find(event.actor_id)
@@ -121,7 +131,7 @@ class UpdateWiring:
             self._reconnector.wake()
 
     def _register_container(self, container: Container) -> None:
-        """Register the container, loading the updater and reconnector if it needs them."""
+        """Track the container's tag, and load the updater and reconnector if it needs them."""
         self._containers.kept_tags.track_container(container)
         if container.request is not None:
             self._ensure_updater().handle_created(container)
@@ -179,6 +189,7 @@ class UpdateWiring:
 
     @cached_property
     def _hook(self) -> "UpdateHook":
+        """Return the update webhook, which is closed when the background tasks are cancelled."""
         from sampan.engine.auto_updates.hook import UpdateHook
 
         hook = UpdateHook(
@@ -198,6 +209,7 @@ class UpdateWiring:
         ]
 
     async def _list_updates(self, call: EngineCall) -> web.Response:
+        """Reply with the update statuses, or [] without an updater; `ask=0` skips registries."""
         should_query = call.text("ask") != "0"
         return call.reply(
             await self._updater.list_statuses(query_registries=should_query)
@@ -206,7 +218,10 @@ class UpdateWiring:
         )
 
     async def _enable_hook(self, call: EngineCall) -> web.Response:
-        """Enable the webhook; reply with its URL and secret. Raises InvalidArgument."""
+        """Enable the webhook on the `listen` address; reply `{"Address": URL, "Secret": ...}`.
+
+        Raises InvalidArgument unless `listen` is empty or HOST:PORT.
+        """
         address = call.text("listen")
         host, _, port = address.rpartition(":")
         if address and not (host and port.isdecimal()):

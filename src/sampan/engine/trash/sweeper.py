@@ -48,7 +48,10 @@ class TrashSweeper(StoreUser, kw_only=True):
     _last_sweep_s: float = 0.0
 
     async def enforce_limits(self) -> None:
-        """Delete entries as they get too old or too many, until cancelled."""
+        """Delete entries as they get too old or too many, until cancelled.
+
+        Sweeps shortly after the trash grows and when the oldest entry expires. Errors are logged.
+        """
         while True:
             self.trash.grown.clear()
             self._changed.set()
@@ -62,12 +65,16 @@ class TrashSweeper(StoreUser, kw_only=True):
                     await self.trash.grown.wait()
 
     def _find_next_expiry_s(self) -> float | None:
+        """Return the seconds until the oldest entry expires, or None if the trash is empty."""
         for oldest in self.trash.list_entries():
             return (oldest.removed_ns + self.trash.limits.keep_ns - gotime.now_ns()) / NANOS
         return None
 
     def evict_over_limits(self) -> None:
-        """Delete the entries that exceed the age, count or size limits. Blocks."""
+        """Delete the entries that exceed the age, count or size limits.
+
+        First adjusts for a clock step and deletes unneeded pruned images. Blocks.
+        """
         self.trash.adjust_for_clock_step()
         self.sweep_images()
         entries = self.trash.list_entries()
@@ -106,7 +113,10 @@ class TrashSweeper(StoreUser, kw_only=True):
             self._changed.set()  # the polling interval may be too long now
 
     async def run_with_eviction(self, work: Callable[..., None], *arguments: object) -> None:
-        """Run blocking work; while it finds the disk full, delete entries and run it again."""
+        """Run blocking work; while it finds the disk full, delete entries and run it again.
+
+        Raises the work's error if no entry could be deleted.
+        """
         while True:
             entries = self.trash.list_ids()
             try:
@@ -202,7 +212,11 @@ class TrashSweeper(StoreUser, kw_only=True):
         }
 
     def collect(self, deleted: Sequence[str] | None) -> None:
-        """Delete the entries whose image is gone, then collect garbage (see images/remove.py)."""
+        """Delete the entries whose image is gone, then collect garbage (see images/remove.py).
+
+        `deleted` lists the removed images, which the trash then no longer retains. None means a
+        prune: all garbage is collected, and entries are evicted for the limits and for free space.
+        """
         with self._images_lock:
             self.images.pruned.release(deleted or ())
             needed = self.trash.list_images()

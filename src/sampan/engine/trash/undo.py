@@ -81,6 +81,7 @@ class TrashService(ContainerOperation, kw_only=True):
         return await self.workers.run(self._describe, self.trash.list_entries()[::-1])
 
     def _describe(self, entries: Sequence[TrashEntry]) -> TrashReport:
+        """Delete unneeded pruned images, then report the entries and warn of oversized ones."""
         self.sweeper.sweep_images()
         sizes = self.trash.measure(entries)
         max_bytes = self.trash.measure_max_bytes()
@@ -179,7 +180,12 @@ class TrashService(ContainerOperation, kw_only=True):
     async def _restore(
         self, requested: Sequence[TrashEntry], new_name: str, *, replacing: bool
     ) -> TrashReport:
-        """Restore entries with their missing volumes and networks. Raises NameTakenAgain."""
+        """Restore entries with their missing volumes and networks.
+
+        Raises NameTakenAgain. Only the newest entry of each kind and name is restored. The report
+        also lists the restored containers that are running, and the projects whose jobs were
+        removed.
+        """
         # Among entries with the same name, keep the newest.
         requested = list({(entry.kind, entry.name): entry for entry in requested}.values())
         names = {entry.id: new_name or entry.name for entry in requested}
@@ -215,7 +221,10 @@ class TrashService(ContainerOperation, kw_only=True):
         return report
 
     async def _find_conflict_labels(self, entry: TrashEntry, name: str) -> Mapping[str, str] | None:
-        """Return the labels of the object that holds `name`, or None if the name is free."""
+        """Return the labels of the object that holds `name`, or None if the name is free.
+
+        An equivalent local network is no conflict. A swarm network or a reserved name yields {}.
+        """
         if entry.kind == CONTAINER:
             if not self.registry.is_taken(check_name(name)):
                 return None
@@ -234,7 +243,11 @@ class TrashService(ContainerOperation, kw_only=True):
     async def _list_missing_dependencies(
         self, entry: TrashEntry, restoring: Sequence[TrashEntry]
     ) -> list[TrashEntry]:
-        """Return the entries of a container's volumes and networks that don't exist."""
+        """Return the entries of a container's volumes and networks that don't exist.
+
+        Skips names in `restoring`. Among entries of one name, picks the one removed closest in time
+        to the container.
+        """
         container = record.decode(await self.workers.run(self.trash.read_record, entry))
         missing = {
             (NETWORK, network)
@@ -258,7 +271,10 @@ class TrashService(ContainerOperation, kw_only=True):
         )
 
     async def _restore_entry(self, entry: TrashEntry, name: str) -> list[str]:
-        """Restore one object and delete its entry; return warnings."""
+        """Restore one object and delete its entry; return warnings.
+
+        A container's pruned images are restored too. A network that exists is left unchanged.
+        """
         removed = await self._read_record(entry)
         warnings = list[str]()
         if isinstance(removed, Container):
@@ -274,7 +290,7 @@ class TrashService(ContainerOperation, kw_only=True):
     async def _restore_container(
         self, entry: TrashEntry, removed: Container, name: str
     ) -> list[str]:
-        """Register the container again and drop its entry; return warnings.
+        """Register the container again, drop its entry and publish `create`; return warnings.
 
         Missing volumes are recreated empty.
         """
@@ -298,7 +314,10 @@ class TrashService(ContainerOperation, kw_only=True):
         return warnings
 
     async def _adapt_record(self, removed: Container) -> Container:
-        """Return a removed container's record with current paths, networks and links."""
+        """Return a removed container's record with current paths, networks and links.
+
+        Also clears its removing and dead flags and its replacement state.
+        """
         networks = dict(removed.networks)
         for name, membership in removed.networks.items():
             if membership.network_id and (network := await self._find_network(name)):
@@ -326,6 +345,7 @@ class TrashService(ContainerOperation, kw_only=True):
         )
 
     async def _has_network(self, name: str) -> bool:
+        """Return whether a local or swarm network has this name."""
         swarm_networks = await self.list_all_networks(Filters({"scope": ("swarm",)}))
         return any(network.Name == name for network in swarm_networks) or bool(
             await self._find_network(name)
@@ -343,6 +363,7 @@ class TrashService(ContainerOperation, kw_only=True):
 
 
 def _make_network_key(network: object) -> tuple[object, ...]:
+    """Return the settings that equivalent networks share: driver, internal, labels, options."""
     return attrgetter("driver", "internal", "labels", "options")(network)
 
 

@@ -34,7 +34,11 @@ class ChangedData(ContainerOperation, kw_only=True):
     histories: ProjectHistories
 
     async def find_unsettled(self, container: Container) -> UnsettledData:
-        """Return the data that failed updates of a container's service have left changed."""
+        """Return the data that a service's latest unresolved failed update has left changed.
+
+        Omits data whose snapshot was deleted or restored. Without such a failure the result is
+        empty.
+        """
         for change in reversed(self.histories.list_changes(container.history_key, failed=True)):
             for failure in change.Failed:
                 if failure.IsProblem and outcomes.is_failure_of(failure, container):
@@ -90,6 +94,7 @@ class ChangedData(ContainerOperation, kw_only=True):
         return outcomes.make_revert_command(container, writers)
 
     async def _describe(self, container: Container, unsettled: UnsettledData) -> ProblemFinding:
+        """Return a finding that suggests a rollback if one is possible, else `sampan why`."""
         if outcomes.can_revert(unsettled.outcomes):
             summary = "was changed by a failed update"
             command = await self.make_rollback_command(container, unsettled)

@@ -52,10 +52,12 @@ def find_replacing_change(
 
 
 def is_deploy(command: str) -> bool:
+    """Return whether a history command is set and is no rollback or automatic update."""
     return command not in {"", ROLLBACK, AUTO_UPDATE}
 
 
 def get_service(replaced: ReplacedContainer) -> str:
+    """Return the service label of a replaced container, or ""."""
     return (replaced.Config.Labels or {}).get(SERVICE_LABEL, "")
 
 
@@ -93,12 +95,17 @@ def is_unsettled(change: ProjectChange) -> bool:
 
 
 def find_release_before(changes: Sequence[ProjectChange], number: int) -> int:
-    """Return the last release before a change. The history starts with an unlisted release."""
+    """Return the number of the last release before a change.
+
+    Without one, returns the first change's number minus 1: the history starts with an unlisted
+    release.
+    """
     earlier = [change.Number for change in changes if change.Number < number and is_release(change)]
     return max(earlier, default=changes[0].Number - 1)
 
 
 def list_problems(changes: Sequence[ProjectChange]) -> list[FailedUpdate]:
+    """Return the failed updates that are still unresolved."""
     return [failure for change in changes for failure in change.Failed if failure.IsProblem]
 
 
@@ -160,7 +167,11 @@ def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
 
 
 def _is_likely_retry(failed: ProjectChange, later: ProjectChange) -> bool:
-    """Infer a retry for Docker Compose and older clients, which never send a target."""
+    """Infer a retry for Docker Compose and older clients, which never send a target.
+
+    Either `later` repeats the differences of a failure that left traces, or it replaces a container
+    that awaits a service which the failed change replaced.
+    """
     attempted = [replaced.Differences for replaced in later.Replaced]
     attempted += [failure.Differences for failure in later.Failed]
     is_same = any(

@@ -105,7 +105,11 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
             raise _make_in_progress_error(holder.display_name)
 
     def find_replaced(self, name: str, request: CreateRequest) -> Container | None:
-        """Return the container that this Compose create call replaces, if it can be updated."""
+        """Return the container that this Compose create call replaces, if it can be updated.
+
+        That needs Compose's `replace` label, `update.order=rolling`, the name OLDID_NAME, and a
+        running container of the same replica that is not in an update.
+        """
         labels = read_labels(request.Labels)
         if f"{COMPOSE_PREFIX}replace" not in labels or not is_rolling_requested(labels):
             return None
@@ -147,6 +151,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     async def _create(
         self, old: Container, request: CreateRequest, options: ReplaceOptions, agent: str
     ) -> CreatedContainer:
+        """Do the work of `create` with given options, and record the change in the history."""
         planned, _ = await self.replacer.plan(old, request, options)
         async with self._creating.setdefault(old.project, asyncio.Lock()):
             if earlier := self.waiting.get(old.id):
@@ -210,7 +215,11 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     async def _handle_stage(
         self, update: WaitingUpdate, stage: str, container: Container, _detail: str
     ) -> None:
-        """Hold the update at "created" until Compose's start; settle it at "switched"."""
+        """Hold the update at "created" until Compose's start; settle it at "switched".
+
+        Raises Conflict if no start comes, and remembers a pending successor as dropped. If Compose
+        is attached, recreates the container instead and raises Conflict to abort the update.
+        """
         if stage == "created":
             update.new = container
             update.heard_s = time.monotonic()
@@ -327,7 +336,10 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         return True
 
     def list_pending(self, project: str, agent: str) -> Mapping[ContainerId, Container]:
-        """Return the successors that Compose has yet to start, by the old containers' ids."""
+        """Return the successors that Compose has yet to start, by the old containers' ids.
+
+        Includes dropped successors, and forgets those whose old container is gone.
+        """
         for old_id in [old_id for old_id in self.dropped if old_id not in self.registry]:
             del self.dropped[old_id]
         successors = {}
@@ -340,7 +352,8 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     def list_in_progress(self, project: str) -> list[Container]:
         """Return the containers that a command's update is about to replace, whoever waits for it.
 
-        An `up` whose file matches such a container must not treat it as up to date.
+        An `up` whose file matches such a container must not treat it as up to date. Omits automatic
+        updates and those that Compose has yet to start.
         """
         in_progress = []
         for counterpart in self.registry.list_hidden():
@@ -406,10 +419,12 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
                 update.heard_s = time.monotonic()
 
     def find_project(self, reference: str) -> str:
+        """Return a container's project, or "" if it has none or the reference matches nothing."""
         container = self._find_container(reference)
         return container.project if container else ""
 
     def _list_waiting(self, project: str | None, agent: str) -> list[WaitingUpdate]:
+        """Return this user agent's updates in a project (None: in all projects)."""
         return [
             update
             for update in self.waiting.values()
@@ -417,6 +432,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         ]
 
     def _find_update(self, reference: str, *, is_new: bool) -> WaitingUpdate | None:
+        """Return the waiting update whose new (`is_new`) or old container is `reference`."""
         container = self._find_container(reference)
         for update in self.waiting.values():
             candidate = update.new if is_new else update.old
@@ -425,6 +441,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         return None
 
     def _find_container(self, reference: str) -> Container | None:
+        """Return the container, or None if the reference is unknown, invalid or ambiguous."""
         try:
             return self.registry.find(reference)
         except SampanError:  # the real handler reports the invalid name
@@ -432,6 +449,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
 
 
 def is_rolling_requested(labels: Mapping[str, str]) -> bool:
+    """Return whether the labels explicitly set `update.order=rolling`."""
     return labels.get(f"{UPDATE_SETTING}order") == "rolling"
 
 

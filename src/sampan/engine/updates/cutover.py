@@ -31,7 +31,9 @@ class ContainerCutover(ContainerOperation, kw_only=True):
     async def commit(self, old_id: ContainerId, new_id: ContainerId, drain_s: float) -> Container:
         """Switch to the new container, publish its withheld events, and return its record.
 
-        Raises UpdateCancelled, or Conflict if the new container has exited.
+        The two swap names, and the old one is retired with `drain_s` to drain. A start-first update
+        also moves addresses and ports, and moves them back on failure. Raises UpdateCancelled, or
+        Conflict if the new container has exited.
         """
         async with self.registry.lock_with_timeout(new_id):
             old = self.registry.get(old_id)
@@ -85,6 +87,7 @@ class ContainerCutover(ContainerOperation, kw_only=True):
 
 
 def _map_endpoints(container: Container) -> EndpointsById:
+    """Return the container's endpoints by endpoint ID."""
     return {
         membership.endpoint.id: membership.endpoint
         for membership in container.networks.values()
@@ -120,7 +123,7 @@ def _plan_successor_endpoints(old: Container, new: Container) -> EndpointsById:
 
 
 def _plan_retired_endpoints(old: Container, name: str) -> EndpointsById:
-    """Return the old container's endpoints with no names but its id and `name`."""
+    """Return the old container's endpoints, named only by id and `name`, without inherited IPs."""
     names = list_container_names(old.id, name, (), "")
     return {
         endpoint.id: replace(
@@ -138,6 +141,7 @@ def _plan_retired_endpoints(old: Container, name: str) -> EndpointsById:
 
 
 def _replace_endpoints(container: Container, endpoints: EndpointsById) -> Container:
+    """Return the record with the endpoints of matching IDs replaced; the others are retained."""
     networks = {
         name: replace(
             membership,
@@ -152,6 +156,7 @@ def _replace_endpoints(container: Container, endpoints: EndpointsById) -> Contai
 def _retire(
     old: Container, *, name: str, endpoints: EndpointsById, succession: ReplacementState
 ) -> Container:
+    """Return the old record as retired: renamed, with a stop requested and no published ports."""
     stopping = record.mark_stop_requested(_replace_endpoints(old, endpoints))
     return replace(stopping, name=name, ports=(), succession=succession)
 
@@ -159,5 +164,6 @@ def _retire(
 def _promote(
     new: Container, *, name: str, endpoints: EndpointsById, ports: tuple[PublishedPort, ...] | None
 ) -> Container:
+    """Return the new record renamed and without replacement state; `ports=None` keeps its ports."""
     ports = new.ports if ports is None else ports
     return replace(_replace_endpoints(new, endpoints), name=name, ports=ports, succession=None)

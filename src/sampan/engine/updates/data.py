@@ -47,7 +47,10 @@ class UpdateData(ContainerOperation, kw_only=True):
         return list(map(self.registry.get, reached[len(containers) :]))
 
     async def has_changed(self, container: Container, span_s: float) -> bool:
-        """Return whether a container's or its dependencies' data changed within this time."""
+        """Return whether a container's or its dependencies' data changed within this time.
+
+        A check that fails or takes longer than `span_s` counts as unchanged.
+        """
         since_ns = gotime.now_ns() - int(span_s * NANOS)
         members = [container, *self.list_dependencies([container])]
         for source in await self.claims.users.list_writable_sources(members):
@@ -97,7 +100,11 @@ class UpdateData(ContainerOperation, kw_only=True):
     async def _find_obstacle(
         self, source: DataLocation, container: Container, *, is_limited: bool
     ) -> SnapshotObstacle | None:
-        """Return why the data can't be snapshotted safely, or None if it can."""
+        """Return why the data can't be snapshotted safely, or None if it can.
+
+        Obstacles: it holds the Compose project's directory, a container can change a symlink in its
+        path, an OSError, or whatever `LocationSnapshots.find_obstacle` reports.
+        """
         if directory := container.control_labels.get(f"{COMPOSE_PREFIX}project.working_dir"):
             project = await self.claims.users.resolve_source(path=directory)
             if project and source.contains(project.path):

@@ -112,7 +112,11 @@ class DataRollback(ContainerOperation, kw_only=True):
         users: Sequence[Container],
         request: DataRollbackRequest,
     ) -> None:
-        """Raise an error if the data can't be restored now, or its users couldn't start again."""
+        """Raise an error if the data can't be restored now, or its users couldn't start again.
+
+        Rejects a member that is being updated, a missing mounted file, a data user outside `users`,
+        and a location that a symlink has replaced.
+        """
         for member in members:
             if self.registry.list_counterparts(member.id):
                 raise Conflict(f"container {member.name} is being updated: try again afterwards")
@@ -134,7 +138,11 @@ class DataRollback(ContainerOperation, kw_only=True):
     async def _make_result(
         self, project: str, members: Sequence[Container], snapshots_by_location: SnapshotSelection
     ) -> DataRollbackResult:
-        """Return the snapshot name for each of the project's data locations; "" for none."""
+        """Return the snapshot name for each of the project's data locations; "" for none.
+
+        Also reports the snapshots' ages in seconds, and the project's volumes that no member writes
+        to.
+        """
         names = {
             location.name: "" for location in await self.claims.users.list_writable_sources(members)
         }
@@ -176,6 +184,7 @@ class DataRollback(ContainerOperation, kw_only=True):
     ) -> SnapshotSelection:
         """Choose a snapshot for each location that has one, preferring the earliest change.
 
+        Volumes come first. With `request.IsExact`, every location needs that change's own snapshot.
         Raises NotFound if required snapshots are missing, and _AlreadyReverted.
         """
         if request.IsExact:
@@ -296,7 +305,10 @@ class DataRollback(ContainerOperation, kw_only=True):
         project: str,
         request: DataRollbackRequest,
     ) -> None:
-        """Restore the data, while requests to the users' domains wait instead of failing."""
+        """Restore the data, while requests to the users' domains wait instead of failing.
+
+        For the containers in `request.Replaced`, requests wait up to 30 s longer.
+        """
         returning = self.live.expected_restarts
         returning.update((user.id, inf) for user in users if user.state.running)
         try:
@@ -375,6 +387,7 @@ class DataRollback(ContainerOperation, kw_only=True):
         """Start the users that were stopped, also by a killed daemon; return the failures.
 
         The containers in `target_ids` are also started if they have exited on the changed data.
+        Waits for each started container to become ready.
         """
         failures = []
         for user in users:
@@ -388,7 +401,11 @@ class DataRollback(ContainerOperation, kw_only=True):
         return failures
 
     async def _restore_snapshots(self, snapshots_by_location: SnapshotSelection) -> None:
-        """Restore each snapshot; if one fails, revert those already restored."""
+        """Restore each snapshot; if one fails, revert those already restored.
+
+        The replaced content is retained as a snapshot. A bind mount that equals its snapshot is
+        skipped.
+        """
         undo_name = make_replaced_name()
         async with AsyncExitStack() as undo:
             for location, snapshot in snapshots_by_location.items():
@@ -407,6 +424,7 @@ class DataRollback(ContainerOperation, kw_only=True):
             undo.pop_all()
 
     async def _start(self, container: Container) -> None:
+        """Start the container; do nothing if it is already running."""
         with suppress(NotModified):  # a user has already started it
             await self.replacer.starter.start(container.id)
 

@@ -22,7 +22,7 @@ _EXCLUDED_KEYS = frozenset({"ConsoleSize", "Env", "HostConfig", "Image"})
 
 
 def describe_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
-    """Return a summary such as "image shop:1 -> shop:2, $COLOUR, ports"."""
+    """Return a summary such as "image shop:1 -> shop:2, $COLOUR, ports"; "recreated" if equal."""
     old = _read_settings(before.Config)
     new = _read_settings(after.Config)
     differences = _compare_images(before, after)
@@ -48,6 +48,7 @@ def describe_legacy_differences(before: ReplacedContainer, after: ReplacedContai
 
 
 def _compare_images(before: ReplacedContainer, after: ReplacedContainer) -> list[str]:
+    """Return ["image OLD -> NEW"], with short IDs if only the ID differs; [] if unchanged."""
     if before.Config.Image != after.Config.Image:
         return [f"image {before.Config.Image} -> {after.Config.Image}"]
     if before.Images[0] != after.Images[0]:
@@ -56,7 +57,11 @@ def _compare_images(before: ReplacedContainer, after: ReplacedContainer) -> list
 
 
 def _read_settings(request: CreateRequest) -> dict[str, object]:
-    """Return the settings that are set, with `$NAME` for each variable."""
+    """Return the settings that are set, with `$NAME` for each environment variable.
+
+    Omits the image, the console size, Compose's labels and anonymous volumes. Ignores the order of
+    mounts and the source of image mounts.
+    """
     settings = asdict(request) | asdict(request.HostConfig)
     settings |= {f"${variable.partition('=')[0]}": variable for variable in request.Env or ()}
     settings["Binds"] = sorted(request.HostConfig.Binds or ())  # Docker Compose shuffles them
@@ -71,5 +76,6 @@ def _read_settings(request: CreateRequest) -> dict[str, object]:
 
 
 def _format_setting_name(key: str) -> str:
+    """Return a key's display name, or else its lowercase words; `$NAME` is unchanged."""
     spaced = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", key).lower()
     return key if key.startswith("$") else _DISPLAY_NAMES.get(key, spaced)

@@ -50,7 +50,10 @@ def open_tap(netns: Path) -> socket.socket:
 
 
 def read_segments(tap: socket.socket) -> Iterator[TcpSegment]:
-    """Yield the TCP segments that a tap has received so far."""
+    """Yield the TCP segments among the packets received so far, reading at most 2000 packets.
+
+    Doesn't block. Only the first 128 bytes of each packet are read.
+    """
     with suppress(BlockingIOError):
         for _ in range(_MAX_PACKETS_PER_POLL):
             packet, (interface, *_) = tap.recvfrom(128, socket.MSG_DONTWAIT)
@@ -111,7 +114,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         self._tap.close()
 
     def poll(self) -> None:
-        """Process the captured packets, and refresh the list of `open` connections."""
+        """Process the captured packets, and refresh the `open` connections; ignore loopback."""
         for segment in read_segments(self._tap):
             if segment.interface != "lo":
                 self._record_segment(segment)
@@ -147,7 +150,12 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         ]
 
     def can_signal(self) -> bool:
-        """Return whether the container can get its stop signal now."""
+        """Return whether the container can get its stop signal now.
+
+        New connections must have ceased, and no connection may be active at this instant (waived
+        after 10 s). Busy connections are accepted only if HTTP requests were seen and they have
+        exchanged data since their first poll.
+        """
         now = time.monotonic()
         is_quiet = now > self._quiet_deadline or all(
             connection.silent_s for connection in self.open

@@ -82,7 +82,10 @@ class UpdateGate(ContainerFeature, kw_only=True):
         return run
 
     def release(self, container: Container) -> None:
-        """Read the counters of a successor that has exited, before its sandbox is removed."""
+        """Record whether an exited successor's gate admitted nothing; ignore an OSError.
+
+        Must run before the sandbox is removed.
+        """
         if _is_gated(container):
             with suppress(OSError):
                 if _count_admitted(self.find_sandbox(container.id)) == 0:
@@ -105,7 +108,11 @@ class UpdateGate(ContainerFeature, kw_only=True):
                 await self.workers.run(_remove_gate, self.find_sandbox(container.id))
 
     async def may_have_served(self, new: Container) -> bool:
-        """Return whether clients could reach a stop-first successor that has exited."""
+        """Return whether clients could reach a stop-first successor that has exited.
+
+        True unless its gate counted nothing. If no listeners were visible, as under gVisor, returns
+        whether it publishes ports.
+        """
         # Not under gVisor, which bypasses the gate.
         has_visible_listeners = new.replacement_state.listened != ()
         if not has_visible_listeners:
@@ -118,11 +125,13 @@ class UpdateGate(ContainerFeature, kw_only=True):
 
 
 def has_own_network(container: Container) -> bool:
+    """Return whether the network mode is neither `host` nor `container:`."""
     mode = container.host.NetworkMode
     return mode != HOST and parse_container_mode(mode) is None
 
 
 def _is_gated(container: Container) -> bool:
+    """Return whether the container is a stop-first successor with its own network."""
     is_successor = (
         container.succession is not None and container.replacement_state.role == ROLE_STOP_FIRST
     )
@@ -130,6 +139,7 @@ def _is_gated(container: Container) -> bool:
 
 
 def _is_peer(other: Container, container: Container) -> bool:
+    """Return whether `other` is a replica of the same service or has no published ports."""
     is_replica = bool(container.project) and other.service == container.service
     return is_replica or not other.ports
 
@@ -185,6 +195,7 @@ def _install_gate(sandbox: Path, ruleset: str) -> None:
 
 
 def _remove_gate(sandbox: Path) -> None:
+    """Delete the gate's table from the sandbox, if it has one."""
     if _count_admitted(sandbox) is not None:
         with enter_netns_at(sandbox):
             nf.commit([nf.NftMessage(nf.DELETE_TABLE, _FAMILY, pack_text(1, _TABLE))])

@@ -91,6 +91,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
                     )
 
     def _handle_event(self, event: EngineEvent) -> None:
+        """On a container's `destroy`, prune its project's and all standalone orphaned histories."""
         if (event.type, event.action) == ("container", "destroy"):
             project = event.attributes.get(PROJECT_LABEL)
             self.prune_orphaned([key for key in self._changes if key == project or key[0] == "/"])
@@ -190,6 +191,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         return changes
 
     async def describe(self, container: Container) -> ReplacedContainer:
+        """Return the container's definition, image IDs and mounts as a history entry."""
         definition = await self.definitions.export(container)
         mounted = [mount.ImageId for mount in definition.Mounts if mount.ImageId]
         binds = [mount for mount in container.mounts if mount.type == "bind"]
@@ -254,7 +256,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         *,
         best_effort: bool = False,
     ) -> None:
-        """Store a rewritten history. With `best_effort`, keep it in memory if the write fails."""
+        """Store a rewritten, trimmed history; with `best_effort`, keep it in memory on error."""
         async with self._write_lock:
             changes = trim_history(rewrite(self.list_entries(project)))
             try:
@@ -477,6 +479,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
                 )
 
     async def _store(self, project: str, changes: list[ProjectChange]) -> None:
+        """Write the history to the database and then to memory, if it has changed."""
         if changes != self._changes.get(project, []):
             await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
             self._changes[project] = changes

@@ -45,6 +45,10 @@ def check_sources(old: Container, mounts: Sequence[MountPoint], *, with_director
 
 
 def _has_content(pid: int, destination: str, *, with_directories: bool) -> bool:
+    """Return whether the process has a file at this path; False if it is inaccessible.
+
+    With `with_directories`, a non-empty directory also counts.
+    """
     try:
         descriptor = open_beneath(Path(f"/proc/{pid}/root"), destination, os.O_PATH)
     except (FileNotFoundError, ProcessLookupError, PermissionError):

@@ -30,6 +30,7 @@ def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
 
 
 def describe_outcome(outcome: DataOutcome) -> str:
+    """Return a clause saying that the location was reverted, has changed or may have changed."""
     location = describe_volume(outcome.Place)
     match outcome.Result:
         case DataResult.REVERTED:
@@ -75,7 +76,8 @@ def merge_outcomes(
 ) -> list[DataOutcome]:
     """Merge a failure's outcomes with the unresolved outcomes of earlier failures.
 
-    The earlier outcomes take precedence, because later snapshots already contain their damage.
+    The earlier outcomes take precedence, because later snapshots already contain their damage. Only
+    a new CHANGED outcome replaces an earlier UNKNOWN one.
     """
     unresolved = {outcome.Place: outcome for outcome in list_unresolved(earlier)}
     for outcome in current:
@@ -98,7 +100,7 @@ def get_history_name(container: Container) -> str:
 
 
 def make_version_key(container: Container) -> str:
-    """Return a version key that is unchanged when Compose recreates the same container."""
+    """Return "IMAGE_ID CONFIG_HASH", which is stable when Compose recreates the same container."""
     return (
         f"{container.image_id} {container.explicit_labels.get(f'{COMPOSE_PREFIX}config-hash', '')}"
     )

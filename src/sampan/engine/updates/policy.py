@@ -30,7 +30,11 @@ class ReplacePolicy(Struct, frozen=True):
 
 
 def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
-    """Read the policy from the labels that a container's creator set. Raises InvalidArgument."""
+    """Read the policy from the labels that a container's creator set.
+
+    Raises InvalidArgument. Defaults: rolling order, no shared volumes, drain 30s, monitor 5s,
+    snapshot auto.
+    """
 
     def read_choice(key: str, *choices: str) -> str:
         text = labels.get(UPDATE_SETTING + key, choices[0])
@@ -106,22 +110,26 @@ def explain_stop_first(
 
 
 def _has_exclusive_device(container: Container) -> bool:
+    """Return whether the container maps a device that isn't known to be shareable."""
     devices = container.host.Devices or ()
     return any(not _SHARED_DEVICES.fullmatch(device.PathOnHost) for device in devices)
 
 
 def _has_fixed_address(membership: NetworkMembership) -> bool:
+    """Return whether a static IPv4, IPv6 or MAC address was requested."""
     addresses = membership.asked.IPAMConfig
     has_address = addresses and (addresses.IPv4Address or addresses.IPv6Address)
     return bool(membership.asked.MacAddress or has_address)
 
 
 def _has_moved_port(old: Container, new: Container) -> bool:
+    """Return whether a binding that only `new` requests needs a host port that `old` holds."""
     taken = {(port.proto, port.host_port) for port in old.ports}
     added = _list_bindings(new) - _list_bindings(old)
     return any((proto, port) in taken for proto, port, _ in added)
 
 
 def _list_bindings(container: Container) -> set[tuple[str, int, str]]:
+    """Return the requested port bindings as (protocol, host port, host IP)."""
     requests = list_port_requests(container.config, container.host)
     return {(request.proto, request.host_port, request.host_ip) for request in requests}

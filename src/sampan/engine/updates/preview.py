@@ -14,7 +14,11 @@ from sampan.wire.projects.replacement import MountPreview, UpdatePreview
 async def preview_update(
     replacer: Replacer, old: Container, request: CreateRequest
 ) -> UpdatePreview:
-    """Preview a container's replacement, using the same rules as the update."""
+    """Preview a container's replacement, using the same rules as the update.
+
+    Returns the reason for downtime and the snapshot plan of each writable mount. Both are empty for
+    an update without downtime.
+    """
     new, downtime_reason = await _plan_successor(replacer, old, request)
     policy = read_policy(read_labels(request.Labels))
     if not downtime_reason:
@@ -44,7 +48,11 @@ async def preview_update(
 async def _plan_successor(
     replacer: Replacer, old: Container, request: CreateRequest
 ) -> tuple[Container, str]:
-    """Return the planned successor, and why it needs downtime or ""."""
+    """Return the planned successor, and why it needs downtime or "".
+
+    If planning raises NotFound or InvalidArgument, plans the old image and settings with the new
+    labels, mounts and ports instead.
+    """
     try:
         planned, downtime_reason = await replacer.plan(old, request)
     except (NotFound, InvalidArgument):  # a dry run hasn't pulled images or created networks

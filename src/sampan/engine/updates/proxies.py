@@ -13,7 +13,8 @@ _NGINX_PROXY_VARIABLE = "VIRTUAL_HOST"
 def may_have_label_proxy(container: Container) -> bool:
     """Return whether a proxy that follows the engine's events may route to the container.
 
-    Traefik needs no labels by default, so only a Sampan domain is evidence to the contrary.
+    Traefik needs no labels by default, so this is False only for a container with a Sampan domain
+    and with neither proxy labels nor VIRTUAL_HOST.
     """
     if not list_routes(container):
         return True
@@ -50,4 +51,5 @@ class DomainConnections:
         return connection
 
     def _is_from_host(self, connection: TcpConnection) -> bool:
+        """Return whether the peer is a loopback address or a gateway of the container."""
         return connection.remote.is_loopback or str(connection.remote) in self._gateways

@@ -114,7 +114,10 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         return await probe_baseline(find_probe_address(owner), routes, self.workers)
 
     async def find_outage(self, old: Container, new: Container) -> str:
-        """Probe the old container after a failed rolling update; return the failure, or ""."""
+        """Probe the old container after a failed rolling update; return the failure, or "".
+
+        Reports only three failures in a row. Returns "" if it has no probes or isn't running.
+        """
         probes = self._get_requirements(old, new).probes
         for _ in range(_OUTAGE_PROBE_ATTEMPTS):
             old = self.registry.find(old.id) or old
@@ -139,7 +142,9 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         """Wait until a container is ready and, without a health check, has stayed up.
 
         `successor` is the hidden container of its update: it has the settings, and knows what the
-        old container did. Time spent paused doesn't count. Raises Conflict with the reason.
+        old container did. Time spent paused doesn't count, and progress extends a new container's
+        default timeout. `report` gets a line every 10 s. Raises Conflict on an exit, the timeout,
+        or `max_restarts` restarts.
         """
         policy = read_policy((successor or container).control_labels)
         is_new = successor is None or successor.id == container.id
@@ -200,6 +205,7 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
     def _get_requirements(
         self, container: Container, successor: Container | None
     ) -> ReadinessRequirements:
+        """Return the requirements for the update's new or old container; none without update."""
         if successor is None:
             return ReadinessRequirements()
         owner = self._get_network_owner(container)
@@ -228,13 +234,17 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         return has_logged and not await self.find_outage(old, container)
 
     async def _describe_wait(self, container: Container, result: Readiness, waited_s: float) -> str:
+        """Return a printable line with the time waited, the status and the last log line."""
         text = f"{waited_s:.0f} s, it {result.detail.rstrip(',')}"
         if line := await self._read_last_line(container, container.created_ns):
             text += f"; last log line: {line}"
         return "".join(character if character.isprintable() else " " for character in text)
 
     async def _read_last_line(self, container: Container, since_ns: int) -> str:
-        """Return the container's last log line that isn't blank, or "" if none is that recent."""
+        """Return up to 200 characters of the last non-blank log line since `since_ns`, or "".
+
+        Looks at the last five records only. Unreadable logs yield "".
+        """
         last = ""
         with suppress(SampanError, OSError):  # its log driver can't be read
             async for batch in self.logs.read_records(
@@ -262,7 +272,10 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         deadline: float,
         is_drained: Callable[[], bool],
     ) -> None:
-        """Wait until a retired container is drained, it or its successor exits, or time is up."""
+        """Wait until a retired container is drained, it or its successor exits, or time is up.
+
+        Polls `watch` before each call of `is_drained`. `deadline` is a `time.monotonic` value.
+        """
         while time.monotonic() < deadline:
             await asyncio.sleep(POLL_INTERVAL_S * 2)  # first: a handshake may be in flight
             pair = map(self.registry.find, (old.id, old.replacement_state.other))

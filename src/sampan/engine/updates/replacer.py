@@ -153,6 +153,7 @@ class Replacer(ContainerOperation, kw_only=True):
     async def _replace(
         self, old: Container, request: CreateRequest, options: ReplaceOptions
     ) -> Container:
+        """Create the successor, start it if the old container runs, and complete or undo."""
         new, reason = await self._create(old, request, options)
 
         async def start() -> None:
@@ -177,7 +178,7 @@ class Replacer(ContainerOperation, kw_only=True):
                 await start()
             if new.replacement_state.role != record.ROLE_UNSTARTED:
                 await self._await_ready(self.registry.get(new.id), options)
-                # first, so that no crash leaves it closed permanently.
+                # Open the gate before the commit, so that no crash leaves it closed.
                 if not new.replacement_state.is_start_first:
                     await self.gate.open(self.registry.get(new.id))
             else:  # a user's start may be in progress
@@ -240,7 +241,10 @@ class Replacer(ContainerOperation, kw_only=True):
     async def _create(
         self, old: Container, request: CreateRequest, options: ReplaceOptions
     ) -> tuple[Container, str]:
-        """Create the hidden successor; also return why it can't start beside the old container."""
+        """Create the hidden successor; also return why it can't start beside the old container.
+
+        Its events are withheld. Raises Conflict if a mounted file or a device is missing.
+        """
         planned, reason = await self.plan(old, request, options)
         new = planned.container
         await self.workers.run(check_sources, old, new.mounts, with_directories=False)
@@ -279,7 +283,10 @@ class Replacer(ContainerOperation, kw_only=True):
         return container.id not in self.live.tasks
 
     async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
-        """Start the successor; if needed, stop the old container and save its data first."""
+        """Start the successor; if needed, stop the old container and save its data first.
+
+        Records in the successor which ports and sites the old container served.
+        """
         listening_ports = await self.workers.run(list_listening_ports, old.state.pid)
         shared_ports = await self._list_pid_sharer_ports(old, listening_ports)
         healthy_sites = await self.watch.probe_old(self.registry.get(old.id), new)
@@ -327,6 +334,7 @@ class Replacer(ContainerOperation, kw_only=True):
         return frozenset(ports)
 
     async def _await_ready(self, new: Container, options: ReplaceOptions) -> None:
+        """Wait for the successor, reporting the stages "waiting" and "ready". Raises Conflict."""
         report = partial(options.listener, "waiting", new)
         try:
             result = await self.watch.await_ready(new, new, report)
@@ -352,6 +360,7 @@ class Replacer(ContainerOperation, kw_only=True):
                 raise Conflict(f"container {container.name} {error.message}{lines}") from error
 
     async def _stop(self, old: Container, options: ReplaceOptions) -> None:
+        """Stop the old container unless it is stopped or gone; report "stopping" if it runs."""
         if old.state.status == "running":
             await options.listener("stopping", old, "")
         with suppress(NotModified, NotFound):
@@ -369,7 +378,10 @@ class Replacer(ContainerOperation, kw_only=True):
             await options.listener("killed", old, "")
 
     async def _drain(self, old: Container, options: ReplaceOptions) -> None:
-        """Stop a retired container when its connections allow it (drain.py)."""
+        """Stop a retired container when its connections allow it (drain.py).
+
+        Only waits if they can't be watched, are all closed, or outlast the drain time.
+        """
         successor = self.registry.get(old.replacement_state.other)
         remaining_s = (old.replacement_state.until_ns - gotime.now_ns()) / NANOS
         deadline = time.monotonic() + min(
@@ -428,9 +440,10 @@ class Replacer(ContainerOperation, kw_only=True):
         ]
 
     async def recover(self) -> None:
-        """Complete or undo an earlier daemon's replacements.
+        """Load the histories, and complete or undo an earlier daemon's replacements.
 
-        A stop-first successor that only has to get ready continues: it may be migrating.
+        The work runs in the background; only undos are awaited, for up to 10 s. A stop-first
+        successor that only has to get ready continues: it may be migrating.
         """
         await self.histories.load()
         undo_tasks = []
@@ -468,6 +481,7 @@ async def _await_recovery(work: Awaitable[object]) -> None:
 def _mark_started(
     new: Container, *, listened: frozenset[int], shared: frozenset[int], answered: frozenset[str]
 ) -> Container:
+    """Return the record with what the old container served; `listened` excludes `shared`."""
     succession = replace(
         new.replacement_state,
         listened=tuple(listened - shared),

@@ -18,6 +18,11 @@ from sampan.wire.extensions.labels import TRASH
 
 
 def make_probe_target(container: Container, owner: Container) -> ProbeTarget:
+    """Return the container's PID and health status with the owner's probe address.
+
+    Includes the last 200 characters of the latest health check output, unless the container opts
+    out of the trash.
+    """
     health = container.state.health
     may_show_output = container.control_labels.get(TRASH) != "false"
     output = (
@@ -35,7 +40,11 @@ def list_baseline_routes(old_owner: Container, new_owner: Container) -> list[Che
 def derive_old_requirements(
     old_owner: Container, new_owner: Container, succession: ReplacementState, features: Features
 ) -> ReadinessRequirements:
-    """Return what the old container must do to serve as it did before its update."""
+    """Return what the old container must do to serve as it did before its update.
+
+    It must listen on the published ports that it listened on, and answer the sites that it
+    answered.
+    """
     listening_ports = succession.listened or ()
     routes = [
         route
@@ -52,7 +61,12 @@ def derive_old_requirements(
 def derive_new_requirements(
     new: Container, owner: Container, old: Container | None, features: Features
 ) -> ReadinessRequirements:
-    """Return what a successor must do to replace the `old` container."""
+    """Return what a successor must do to replace the `old` container.
+
+    It must listen on the published ports that the old one served, also where their container port
+    has changed, and on its domains' ports, and answer the probes. Ports that other containers in
+    the same network serve are exempt.
+    """
     listening_ports = new.replacement_state.listened or ()
     routes = add_checks(list_routes(owner), owner.control_labels)
     # Served by other containers in the same network.

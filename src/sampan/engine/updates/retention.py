@@ -32,7 +32,11 @@ def list_last_snapshots(histories: ProjectHistories) -> set[str]:
 
 
 def map_rollback_images(histories: ProjectHistories) -> dict[str, int]:
-    """Map the images that a rollback may need to how many releases ago they were replaced."""
+    """Map the images that a rollback may need to how many releases ago they were replaced.
+
+    Age 0 is the next rollback, and includes the current job images. Older changes count for 30
+    days.
+    """
     since_s = gotime.now_ns() // NANOS - IMAGE_RETENTION_S
     ages: dict[str, int] = {}
     for key in histories.list_keys():
@@ -47,7 +51,7 @@ def map_rollback_images(histories: ProjectHistories) -> dict[str, int]:
 
 
 def _rank_changes(histories: ProjectHistories, key: str) -> Iterator[tuple[int, ProjectChange]]:
-    """Yield each change with its age. A release and the failed attempts at it have the same age."""
+    """Yield (age in releases, change), newest first; failed attempts have their release's age."""
     releases = 0
     for change in reversed(histories.list_entries(key)):
         replaced = [previous for previous in change.Replaced if histories.is_replaced(previous.Id)]

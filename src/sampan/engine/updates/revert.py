@@ -36,9 +36,10 @@ class DataReverter(ContainerOperation, kw_only=True):
     data: UpdateData
 
     async def run(self, new: Container, change: ProjectChange | None = None) -> list[DataOutcome]:
-        """Revert a stopped successor's writes where that is safe. Safe to repeat.
+        """Revert a stopped successor's writes where that is safe.
 
-        Returns an outcome for each volume or bind mount, except those known to be unchanged.
+        Safe to repeat. Returns an outcome for each volume or bind mount, except those known to be
+        unchanged. The data of dependencies and migrations is reported, but not reverted.
         """
         locations = await self.claims.users.list_writable_sources([new])
         results = [await self._revert_if_safe(new, location) for location in locations]
@@ -88,7 +89,11 @@ class DataReverter(ContainerOperation, kw_only=True):
     async def _evaluate_migrated(
         self, new: Container, location: DataLocation, migration: str, previous: DataOutcome | None
     ) -> DataOutcome:
-        """Return the outcome for data that a migration could reach before the update began."""
+        """Return the outcome for data that a migration could reach before the update began.
+
+        Keeps `previous`, with the reason appended, if only that outcome has a snapshot to revert
+        to.
+        """
         reason = f"{migration} ran before the update"
         if previous and previous.Result is DataResult.REVERTED:
             reason += f"; only later writes were reverted, and are kept as {previous.Snapshot}"
@@ -103,7 +108,7 @@ class DataReverter(ContainerOperation, kw_only=True):
     async def _make_change_snapshot_outcome(
         self, new: Container, location: DataLocation, reason: str
     ) -> DataOutcome:
-        """Return an outcome that names the change-wide snapshot (`snapshot: true`), if any."""
+        """Return CHANGED with the change-wide snapshot (`snapshot: true`), or else UNKNOWN."""
         name = new.replacement_state.snapshot.rpartition("-")[0]
         stored = self.data.get_snapshots(location).stored
         snapshot = await self.workers.run(stored.find, name)
@@ -114,7 +119,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         return DataOutcome(Place=location.name, Result=DataResult.UNKNOWN, Why=reason)
 
     async def drop_snapshots(self, new: Container, outcomes: Sequence[DataOutcome]) -> None:
-        """Delete those snapshots of an undone update that equal the data."""
+        """Delete an undone update's snapshots of the data that is unchanged or was reverted."""
         unreverted = {
             outcome.Place for outcome in outcomes if outcome.Result is not DataResult.REVERTED
         }
@@ -190,7 +195,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         return f"{holder} has a file open there" if holder else ""
 
     async def _evaluate_unsaved(self, new: Container, location: DataLocation) -> DataOutcome | None:
-        """Return the outcome for a location that this update has no snapshot of."""
+        """Return the outcome for a location without a snapshot; None if known to be unchanged."""
         if not new.state.started_ns:
             return None
         since_ns = min(new.created_ns, new.state.started_ns)
@@ -210,5 +215,6 @@ class DataReverter(ContainerOperation, kw_only=True):
 
 
 def _make_reverted_outcome(location: DataLocation, undo_snapshot: VolumeSnapshot) -> DataOutcome:
+    """Return a REVERTED outcome with the undo snapshot's name, or its path for a bind mount."""
     snapshot_ref = undo_snapshot.name if location.is_volume else str(undo_snapshot.folder)
     return DataOutcome(Place=location.name, Result=DataResult.REVERTED, Snapshot=snapshot_ref)

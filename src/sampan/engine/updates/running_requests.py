@@ -89,7 +89,10 @@ class RequestWatch(AbstractContextManager["RequestWatch"]):
         self._tap.close()
 
     def count(self) -> int:
-        """Return the number of requests in progress."""
+        """Return the number of requests in progress.
+
+        WebSockets, and connections whose client has sent again after a response, never count again.
+        """
         self._record_websockets()
         with enter_netns_at(self._netns):
             connections = list(filter(self._is_client, list_established(include_transitional=True)))
@@ -106,10 +109,12 @@ class RequestWatch(AbstractContextManager["RequestWatch"]):
         return running
 
     def _is_client(self, connection: TcpConnection) -> bool:
+        """Return whether a connection is to a watched port; loopback counts on the host only."""
         is_internal = connection.remote.is_loopback and not self._is_on_host
         return connection.local_port in self._ports and not is_internal
 
     def _record_websockets(self) -> None:
+        """Mark the connections on which a WebSocket frame was captured as finished."""
         for segment in read_segments(self._tap):
             if is_websocket_frame(segment.payload_start, segment.payload_bytes):
                 self._finished.add((segment.source_port, segment.destination_port))
@@ -122,7 +127,9 @@ class RunningRequests(ContainerOperation, kw_only=True):
     async def finish(self, old: Container, drain_s: float) -> None:
         """Hold new requests to a container that is about to stop, and wait for the running ones.
 
-        The gate may be closed afterwards: open it if the container isn't stopped after all.
+        Waits up to `drain_s`, at most 15 s; a timeout or an OSError is only logged. Does nothing
+        unless the container runs and `drain_s` is set. The gate may be closed afterwards: open it
+        if the container isn't stopped after all.
         """
         old = self.registry.get(old.id)
         if old.state.status != "running" or not drain_s:
@@ -144,6 +151,7 @@ class RunningRequests(ContainerOperation, kw_only=True):
 
 
 def _watch_requests(container: Container, domains: DomainConnections) -> RequestWatch:
+    """Watch the container's listening ports; in a shared network, only its own. Blocks."""
     ports = {listener.port for listener in list_tcp_listeners(container.state.pid)}
     if not has_own_network(container):
         ports = {port for port in ports if has_listener(container, port)}

@@ -62,7 +62,10 @@ class DataReport(Struct, frozen=True):
 
     @property
     def alert_text(self) -> str:
-        """Return the text for the recorder. Changed data gets a separate alert."""
+        """Return the text for the recorder, with the restore command if no data is CHANGED.
+
+        Changed data gets a separate alert.
+        """
         if self.command and not can_revert(self.outcomes):
             advice = "if needed, this restores the data from before the update"
             return f"{self.text}; {advice}: {self.command}"
@@ -109,10 +112,12 @@ class ReplaceFailed(Conflict):
 
 
 def format_log_lines(lines: list[str]) -> str:
+    """Return "; its last log lines:" followed by the indented lines, or "" without lines."""
     return "\n  ".join(["; its last log lines:", *lines]) if lines else ""
 
 
 def format_diagnosis(diagnosis: Diagnosis | None) -> str:
+    """Return the diagnosis text after a newline, or ""."""
     return f"\n{diagnosis.text}" if diagnosis else ""
 
 
@@ -127,6 +132,7 @@ class UpdateUndo(ContainerOperation, kw_only=True):
     gate: UpdateGate
 
     async def read_last_lines(self, container: Container) -> list[str]:
+        """Return the last 20 log lines, cut to 500 characters each; ignore read errors."""
         lines: list[str] = []
         with suppress(SampanError, OSError):  # its log driver can't be read
             async for batch in self.logs.read_records(container, LogSelection(tail=MAX_LOG_LINES)):
@@ -210,7 +216,8 @@ class UpdateUndo(ContainerOperation, kw_only=True):
     ) -> DataReport:
         """Revert a stopped successor's data once, where safe, and return a report.
 
-        Marks a stop-first successor as undone, and deletes the snapshots that equal the data.
+        Marks a stop-first successor as undone, and deletes the snapshots that equal the data. The
+        report includes the unresolved outcomes of earlier failures.
         """
         current = self.registry.find(new.id)  # a user may have removed it
         new = current or new
@@ -240,7 +247,10 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         return DataReport(outcomes, describe_outcomes(outcomes), command, is_problem)
 
     async def _restart_old(self, new: Container) -> str:
-        """Start the old container unless a user stopped it; return why it isn't ready, or ""."""
+        """Start the old container unless a user stopped it; return why it isn't ready, or "".
+
+        Opens its gate and waits for readiness. If a user requests a stop meanwhile, stops it again.
+        """
         try:
             old = self.registry.get(new.replacement_state.other)
             await self.gate.open(old)  # the update may have failed while requests were finishing

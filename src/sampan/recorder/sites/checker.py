@@ -77,7 +77,11 @@ class SiteChecker(Collaborator, kw_only=True):
         *,
         is_suspect: bool,
     ) -> SiteVerdict | None:
-        """Record the requests, probe if due, and return the verdict; None means unchanged."""
+        """Record the requests, probe if due, and return the verdict; None means unchanged.
+
+        Container states decide first. A single failing replica fails the site. `is_suspect` makes
+        probes due immediately.
+        """
         self._recent.add(requests, time.monotonic(), self.settings.calm_s)
         if verdict := verdicts.evaluate_containers(members):
             self._last_probe_s = -math.inf
@@ -121,7 +125,11 @@ class SiteChecker(Collaborator, kw_only=True):
         *,
         is_suspect: bool,
     ) -> SiteVerdict | None:
-        """Return the verdict on the site as a whole; None if no probe is due."""
+        """Return the verdict on the site as a whole; None if no probe is due.
+
+        A site whose requests are mostly served is healthy. A route that must not be probed is
+        judged by its visitors' requests and, if suspect, by a connection attempt.
+        """
         age_s = time.monotonic() - self._last_probe_s
         # Even a busy site is probed occasionally, for its certificate and for `was_healthy`.
         is_overdue = age_s > self.settings.calm_s or not self.proxy_response.is_connected
@@ -164,7 +172,11 @@ class SiteChecker(Collaborator, kw_only=True):
     async def _evaluate_probes(
         self, route: CheckedRoute, serving: Sequence[Container], requests: RequestTally
     ) -> SiteVerdict:
-        """Probe the check path and, if needed, the front page; success there sets `was_healthy`."""
+        """Probe the check path and, if needed, the front page; success there sets `was_healthy`.
+
+        A failing front page counts only if it was once healthy or connections are refused;
+        otherwise the visitors' requests decide.
+        """
         if route.check:
             response = await self._probe(route, serving, route.check)
             if not response.passes_check:
@@ -189,7 +201,10 @@ class SiteChecker(Collaborator, kw_only=True):
         return self._evaluate_requests(requests)  # some programs have no front page
 
     def _evaluate_requests(self, requests: RequestTally) -> SiteVerdict:
-        """Return the verdict from visitors' requests alone, and update `fails_visitors`."""
+        """Return the verdict from visitors' requests alone, and update `fails_visitors`.
+
+        Without evidence, the result is UNKNOWN if visitors last got errors, else HEALTHY.
+        """
         verdict = verdicts.evaluate_requests(requests, self._recent.compute_total())
         if verdict is UNKNOWN:
             return UNKNOWN if self.fails_visitors else HEALTHY
@@ -199,7 +214,11 @@ class SiteChecker(Collaborator, kw_only=True):
     async def _probe(
         self, route: CheckedRoute, serving: Sequence[Container], path: str
     ) -> SiteProbeResult:
-        """Probe through Caddy; if the response is inconclusive, probe the containers directly."""
+        """Probe through Caddy; if the response is inconclusive, probe the containers directly.
+
+        Inconclusive are no connection, an abort, 401, 403, and a path outside the route. Returns
+        the first passing container's response, or else the last one's.
+        """
         is_routed = path.startswith(route.front_page)
         await self._probe_proxy(route, path if is_routed else None)
         # As by a snippet's `abort`.
@@ -219,7 +238,7 @@ class SiteChecker(Collaborator, kw_only=True):
         return response
 
     async def _probe_proxy(self, route: CheckedRoute, path: str | None) -> None:
-        """Probe Caddy, and store the response in `proxy_response`."""
+        """Probe Caddy; store the response and the times of the probe and of any connection."""
         self._last_proxy_probe_s = time.monotonic()
         self.proxy_response = await probe_proxy(route.name, path, self._probe_timeout_s)
         if self.proxy_response.is_connected or self.proxy_response.is_tls_refused:

@@ -11,7 +11,10 @@ from sampan.lib.concurrency.workers import Workers
 def list_comparable(
     site: str, serving: Sequence[Container]
 ) -> list[tuple[Container, CheckedRoute]]:
-    """Return the replicas to probe and their routes, except updating or unhealthy replicas."""
+    """Return the replicas to probe with their routes for this site, sorted by name.
+
+    Omits replicas that are updating or not healthy, and routes that must not be probed.
+    """
     replicas = []
     for container in sorted(serving, key=lambda member: member.name):
         health = container.state.health

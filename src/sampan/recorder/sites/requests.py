@@ -55,7 +55,11 @@ class RequestLog:
         self._decoder = msgspec.json.Decoder(_Entry)
 
     def read(self, domains: Collection[str]) -> dict[tuple[int, str], RequestTally]:
-        """Return the new requests for these domains, keyed by (start of the minute, domain)."""
+        """Return the new requests for these domains, keyed by (start of the minute, domain).
+
+        Hosts match without case, port or trailing dot. Skips requests that the client abandoned,
+        counts 5xx as errors, and advances `last_s`.
+        """
         tallies: dict[tuple[int, str], RequestTally] = {}
         for entry in self._read_entries():
             domain = entry.request.host
@@ -85,7 +89,7 @@ class RequestLog:
         self._partial_line = b""
 
     def _read_entries(self) -> Iterator[_Entry]:
-        """Yield the new log entries, following rotation."""
+        """Yield the new log entries, following rotation; skip an unreadable or non-regular file."""
         if self._file is not None:
             is_current = self._is_current(self._file)  # check first: Caddy may rotate it meanwhile
             yield from self._read_to_end(self._file)
@@ -107,6 +111,7 @@ class RequestLog:
             return False
 
     def _read_to_end(self, fd: int) -> Iterator[_Entry]:
+        """Yield the remaining entries, skipping malformed lines and buffering a partial one."""
         while chunk := os.read(fd, _CHUNK_BYTES):
             lines, _, rest = (self._partial_line + chunk).rpartition(b"\n")
             self._partial_line = rest[-_CHUNK_BYTES:]

@@ -55,7 +55,12 @@ def list_serving(members: Sequence[Container]) -> list[Container]:
 
 
 def evaluate_containers(members: Sequence[Container]) -> SiteVerdict | None:
-    """Return the verdict if container states decide it; None if the site must be probed."""
+    """Return the verdict if container states decide it; None if the site must be probed.
+
+    UNKNOWN while all serving containers are starting, or none serves during an update. With none
+    serving, a paused, restarting or unexpectedly exited container fails the site; otherwise it is
+    STOPPED.
+    """
     if serving := list_serving(members):
         healths = [member.state.health for member in serving]
         is_starting = all(health and health.status == HEALTH_STARTING for health in healths)
@@ -78,10 +83,12 @@ def evaluate_containers(members: Sequence[Container]) -> SiteVerdict | None:
 
 
 def is_mostly_served(requests: RequestTally) -> bool:
+    """Return whether successful responses outnumber 5xx responses."""
     return requests.served > requests.errors
 
 
 def is_mostly_failing(requests: RequestTally) -> bool:
+    """Return whether more than half of the requests got a 5xx response."""
     return requests.errors * 2 > requests.count
 
 
@@ -119,11 +126,12 @@ def evaluate_requests(requests: RequestTally, recent: RequestTally) -> SiteVerdi
 
 
 def _has_only_errors(requests: RequestTally) -> bool:
+    """Return whether no request was served, and at least three, a majority, got 5xx."""
     return not requests.served and requests.errors >= _MIN_ERRORS and is_mostly_failing(requests)
 
 
 def is_expiring(not_before: datetime, not_after: datetime, now: datetime) -> bool:
-    """Return whether a certificate is far past the time at which it should have been renewed."""
+    """Return whether less than a tenth of the lifetime, and less than a week, remains."""
     return not_after - now < min((not_after - not_before) / 10, _EXPIRY_WARNING)
 
 
@@ -139,6 +147,7 @@ class Outage(Struct):
     is_failing: bool = False  # at the last poll
 
     def update(self, verdict: SiteVerdict, now_s: float) -> None:
+        """Apply a poll's verdict to the balance and timers; UNKNOWN only clears `is_failing`."""
         self.is_failing = verdict.state is SiteState.FAILING
         if self.is_failing:
             self.reason = verdict.reason
@@ -156,4 +165,5 @@ class Outage(Struct):
         return self.is_failing and self.balance > 1 and now_s - self.since_s >= span_s
 
     def is_over(self, span_s: float, now_s: float) -> bool:
+        """Return whether the site has been healthy or stopped for the span, without a failure."""
         return self.well_since_s is not None and now_s - self.well_since_s >= span_s

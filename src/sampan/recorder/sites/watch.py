@@ -74,7 +74,11 @@ class SiteWatch(ContainerOperation, kw_only=True):
     _silent_s: float | None = None  # since when Caddy is unresponsive
 
     async def poll(self) -> None:
-        """Record new requests, and start a background check of each site that has none running."""
+        """Record new requests, and start a background check of each site that has none running.
+
+        Also refreshes the sites and the handshake budget. Requests aren't attributed to sites whose
+        domain is split by paths.
+        """
         self._refresh_sites()
         domains = {site.route.name for site in self._sites.values()}
         healthy_marks = {
@@ -113,6 +117,7 @@ class SiteWatch(ContainerOperation, kw_only=True):
             site.members = members
 
     def _make_site(self, route: CheckedRoute, members: list[Container]) -> _Site:
+        """Create a site's state from its stored mark; an open problem resumes as an outage."""
         problem = self.problems.get(f"site {route.site}")  # from an earlier daemon or container
         checker = SiteChecker(
             settings=self.settings,
@@ -127,7 +132,10 @@ class SiteWatch(ContainerOperation, kw_only=True):
     def _record(
         self, domains: set[str], healthy_marks: Mapping[str, str]
     ) -> dict[str, RequestTally]:
-        """Store the new requests and marks, and return each domain's recent requests. Blocks."""
+        """Store the new requests and marks; return each domain's new requests of the last 2 min.
+
+        Database errors are ignored. Blocks.
+        """
         requests: dict[str, RequestTally] = {}
         rows = []
         for (minute_s, domain), tally in self.log.read(domains).items():
@@ -160,7 +168,11 @@ class SiteWatch(ContainerOperation, kw_only=True):
             self._apply_verdict(site, verdict, start_s)
 
     def _apply_verdict(self, site: _Site, verdict: SiteVerdict, now_s: float) -> None:
-        """Open, update or close the site's outage according to the verdict."""
+        """Open, update or close the site's outage according to the verdict.
+
+        It closes after `calm_s / 5` of health, or when its last failure is old and no problem is
+        open.
+        """
         if site.outage is None and verdict.state is SiteState.FAILING:
             site.outage = Outage(now_s, verdict.reason)
         if (outage := site.outage) is None:
@@ -198,7 +210,10 @@ class SiteWatch(ContainerOperation, kw_only=True):
         return "was renewed" if certificate_sites else "was removed"
 
     def find_problems(self) -> list[ProblemFinding]:
-        """Return the problems of the sites, of their certificates, and of a Caddy that hangs."""
+        """Return the problems of the sites, of their certificates, and of a Caddy that hangs.
+
+        Skips silenced sites. A removed site's problem persists for `calm_s / 5`.
+        """
         self._refresh_sites()
         findings = list(self._find_unresponsive_proxy())
         for site in self._sites.values():
@@ -231,7 +246,7 @@ class SiteWatch(ContainerOperation, kw_only=True):
             yield ProblemFinding(site.subject, "was down", outage.reason, command, site.members)
 
     def _is_explained(self, site: _Site) -> bool:
-        """Return whether another open problem is the cause of a site's outage."""
+        """Return whether an open proxy, domain or container problem causes the site's outage."""
         if self.problems.keys() & {_CADDY_SUBJECT, _PROXY_SUBJECT}:
             return True
         if f"domain {site.route.name}" in self.problems and site.judge.proxy_response.status == 503:
@@ -245,7 +260,11 @@ class SiteWatch(ContainerOperation, kw_only=True):
         return False
 
     def _find_expiry(self, site: _Site) -> Iterator[ProblemFinding]:
-        """Yield a finding if the served certificate has expired or is about to expire."""
+        """Yield a finding if the served certificate has expired or is about to expire.
+
+        Keeps an open problem while no certificate was seen. Opens none if the domain already has a
+        certificate problem.
+        """
         subject = _make_certificate_subject(site)
         problem = self.problems.get(subject)
         if not site.judge.proxy_response.certificate:
@@ -286,6 +305,7 @@ async def open_site_watch(
     store: RecorderStore,
     problems: Mapping[str, Problem],
 ) -> SiteWatch:
+    """Create the site watch, resuming the request log at its stored mark, if that is readable."""
     marks = {}
     with suppress(Unavailable):
         marks = await shared["workers"].run(store.read_marks)
@@ -297,6 +317,7 @@ async def open_site_watch(
 
 
 def _rank(container: Container) -> tuple[bool, int]:
+    """Return a sort key that prefers running containers outside an update, then newer ones."""
     return bool(container.state.pid and not container.succession), container.created_ns
 
 
@@ -310,6 +331,7 @@ def _make_certificate_subject(site: _Site) -> str:
 
 
 def _read_validity(certificate: bytes) -> tuple[datetime, datetime]:
+    """Return the start and end of a DER certificate's validity, in UTC."""
     from cryptography import x509  # already loaded for domains
 
     leaf = x509.load_der_x509_certificate(certificate)

@@ -67,7 +67,10 @@ class SharedAlerts:
         self._handled: dict[str, _HandledAlert] = {}  # by receiver and message id
 
     def describe(self, topic: AlertTopic) -> TopicState:
-        """Return what this manager has sent about a topic in the last day."""
+        """Return whether this manager is busy with a topic, and what it has sent in the last day.
+
+        Forgets older alerts of all topics.
+        """
         now_ns = self._clock.now_ns()
         self._handled = {
             key: alert
@@ -110,7 +113,7 @@ class SharedAlerts:
     def _find_duplicate(
         self, message: QueuedMessage, states: Sequence[TopicState]
     ) -> SentAlert | None:
-        """Return another manager's alert that duplicates this message, or None."""
+        """Return the oldest unhandled alert of the same event and problem, or None."""
         since_ns = int(message.id)  # the id is the creation time
         if message.event == PROBLEM and message.time:
             # A faster manager may have reported and resolved a brief failure in the meantime.
@@ -127,6 +130,7 @@ class SharedAlerts:
 
 
 async def _query_manager(query: QueryManager, topic: AlertTopic) -> TopicState:
+    """Return a manager's state of the topic, or an empty state if the query fails."""
     try:
         return await query(topic)
     except SampanError:  # the manager is unreachable, or runs an older release

@@ -43,6 +43,7 @@ async def report_failed_updates(store: Store, events: EventLog) -> None:
 
 
 def _report_if_failed(events: EventLog, new: Service, old: Service) -> None:
+    """Record an `update_failed` note if the update state has just changed to a failure."""
     status = new.update_status
     if status and status.state != old.update_state and _has_update_failed(new):
         attributes = {
@@ -83,6 +84,7 @@ def check_swarm(tables: Tables, now_ns: int) -> dict[str, SwarmHealth]:
 
 
 def get_node_name(node: Node) -> str:
+    """Return the node's sanitized hostname, or else its id."""
     return sanitize_line(node.description.hostname) or node.id
 
 
@@ -107,6 +109,12 @@ def check_node(node: Node) -> SwarmHealth:
 
 
 def check_service(service: Service, tables: Tables, now_ns: int) -> SwarmHealth:
+    """Return a service's crash loop, and an outage if it has fewer tasks than desired.
+
+    Starting and completed tasks count as present unless a recent task has an error. Only tasks of
+    the current spec from the last ten minutes, or not yet running, explain a failure. Jobs are
+    judged by their runs.
+    """
     tasks = tables.list_service_tasks(service.id)
     if is_job(service):
         return _check_job(service, tasks, tables, now_ns)
@@ -131,17 +139,19 @@ def check_service(service: Service, tables: Tables, now_ns: int) -> SwarmHealth:
 
 
 def count_desired(service: Service, tasks: Iterable[Task]) -> int:
+    """Return the replica count, or for other modes the number of tasks that should run."""
     if replicated := service.spec.Mode.Replicated:
         return replicated.Replicas or 0
     return sum(task.desired_state <= TaskState.RUNNING for task in tasks)
 
 
 def has_task_failed(task: Task) -> bool:
+    """Return whether the task is failed, rejected or orphaned."""
     return task.status.state in {TaskState.FAILED, TaskState.REJECTED, TaskState.ORPHANED}
 
 
 def describe_task(task: Task, tables: Tables) -> RecordedFact:
-    """Return the last state of a task that is running or has exited."""
+    """Return a fact with a started task's last state, its node and its error."""
     status = task.status
     kind, summary = _TASK_DESCRIPTIONS.get(status.state, (facts.STOPPED, "was stopped"))
     node = tables.find(Node, task.node_id)
@@ -163,6 +173,7 @@ def _describe_latest(tasks: Iterable[Task], tables: Tables) -> RecordedFact:
 
 
 def _make_outage(service: Service, detail: str, now_ns: int) -> RecordedFact:
+    """Return a "was missing tasks" fact for the service."""
     return RecordedFact(
         Subject=service.spec.Name,
         Kind=SWARM_FAILURE,
@@ -182,7 +193,10 @@ def _explain_errors(tasks: Sequence[Task], tables: Tables) -> str:
 
 
 def _find_crash_loop(recent: Sequence[Task], tables: Tables) -> RecordedFact | None:
-    """Report repeated failures of the same replica. A reboot fails many replicas, but only once."""
+    """Return the latest failure as a crash loop if one replica failed three times, or None.
+
+    A reboot fails many replicas, but each only once.
+    """
     failed = [task for task in recent if task.status.state == TaskState.FAILED]
     counts = Counter(map(get_slot_key, failed))
     if max(counts.values(), default=0) < facts.CRASH_LOOP_THRESHOLD:

@@ -35,6 +35,10 @@ class PersistentFailure(Collaborator):
     _since_s: float | None = None
 
     async def find(self) -> list[ProblemFinding]:
+        """Return the current failure if it has lasted 75 s or its problem is already open.
+
+        During the first 30 s, an open problem yields `presumed` until a failure has been seen.
+        """
         now_s = time.monotonic()
         is_open = self.presumed.subject in self.problems
         finding = self.find_current()
@@ -85,5 +89,6 @@ async def advise_on_membership(info: SwarmInfo, problems: Container[str]) -> lis
 
 
 def _find_exclusion(info: SwarmInfo) -> ProblemFinding | None:
+    """Return a finding with the node's error if its state is `locked` or `error`, else None."""
     command = _COMMANDS.get(info.LocalNodeState)
     return replace(_EXCLUDED, detail=info.Error, command=command) if command else None

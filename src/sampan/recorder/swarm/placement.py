@@ -26,11 +26,16 @@ class UnmetRequirement(Struct, frozen=True):
 
 
 def is_unschedulable(task: Task) -> bool:
+    """Return whether a desired task is pending with an error."""
     return is_desired(task) and task.status.state == TaskState.PENDING and bool(task.status.err)
 
 
 def explain_pending(tasks: Sequence[Task], tables: Tables) -> UnmetRequirement | None:
-    """Explain the newest unschedulable task. Return None if there is none, or for other causes."""
+    """Explain the newest unschedulable task.
+
+    Return None if there is none, or for other causes. Checks each constraint, then their
+    combination, then the nodes' availability and resources.
+    """
     task = max(filter(is_unschedulable, tasks), key=lambda task: task.first_version, default=None)
     if task is None:
         return None
@@ -52,6 +57,7 @@ def explain_pending(tasks: Sequence[Task], tables: Tables) -> UnmetRequirement |
 
 
 def _explain_constraint(rule: str, service: str) -> UnmetRequirement:
+    """Advise adding the node label that the rule requires, or else removing the constraint."""
     [constraint] = constraints.parse([rule])
     if constraint.equal and constraint.key.casefold().startswith(constraints.NODE_LABELS):
         label = f"{constraint.key[len(constraints.NODE_LABELS) :]}={constraint.value}"
@@ -63,6 +69,7 @@ def _explain_constraint(rule: str, service: str) -> UnmetRequirement:
 
 
 def _explain_unavailable(nodes: Sequence[Node], rules: Sequence[str]) -> UnmetRequirement:
+    """Report that no node is available; advise activating a ready one, or else `node ls`."""
     condition = f" that meets {', '.join(rules)}" if rules else ""
     cause = f"every node{condition} is down, drained or paused"
     for node in nodes:
@@ -74,6 +81,7 @@ def _explain_unavailable(nodes: Sequence[Node], rules: Sequence[str]) -> UnmetRe
 
 
 def _measure_free(node: Node, tables: Tables) -> Amounts:
+    """Return the node's resources minus the reservations of its tasks."""
     free = Amounts.from_spec(node.description.resources)
     for task in filter(is_on_node, tables.list_node_tasks(node.id)):
         free.subtract(Amounts.from_task(task))
@@ -81,7 +89,7 @@ def _measure_free(node: Node, tables: Tables) -> Amounts:
 
 
 def _explain_resources(task: Task, free: Sequence[Amounts]) -> UnmetRequirement | None:
-    """Name a resource of which no eligible node has enough."""
+    """Name the first of memory, CPUs and generic resources that no node has enough of, or None."""
 
     def explain(reserved: str, max_free: str, flag: str, value: str) -> UnmetRequirement:
         cause = (

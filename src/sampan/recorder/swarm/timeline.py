@@ -27,6 +27,7 @@ _BY_TIME = attrgetter("Time")
 
 
 def extend_node_timeline(timeline: SubjectTimeline, node: Node) -> SubjectTimeline:
+    """Set `Now` to the node's state; an outage becomes the headline unless a problem is open."""
     timeline = replace(timeline, Now=f"{node.status.state}, {node.spec.Availability or 'active'}")
     outage = check_node(node).outage
     return _set_headline(timeline, outage) if outage and not timeline.IsOpen else timeline
@@ -35,7 +36,12 @@ def extend_node_timeline(timeline: SubjectTimeline, node: Node) -> SubjectTimeli
 def extend_service_timeline(
     timeline: SubjectTimeline, service: Service, tables: Tables, since_s: float, now_ns: int
 ) -> SubjectTimeline:
-    """Add a service's tasks on all nodes, and the reason why tasks are missing."""
+    """Add a service's tasks on all nodes, and the reason why tasks are missing.
+
+    Merges the facts of unrecorded tasks since `since_s`, and sets `Now` to the task count. An
+    outage or a newer task may become the headline. Adds advice for placement, logs and failed jobs,
+    and drops advice to start a task's container.
+    """
     tasks = tables.list_service_tasks(service.id)
     recorded_containers = {fact.ContainerId for fact in timeline.Facts} - {""}
     recorded_times = {fact.Time for fact in timeline.Facts}
@@ -75,7 +81,10 @@ def extend_service_timeline(
 def _choose_headline(
     recorded: RecordedFact | None, unrecorded: list[RecordedFact]
 ) -> RecordedFact | None:
-    """Return a task's fact that matters more than the recorded headline. Failures come first."""
+    """Return the last task failure after the recorded headline, or else the last newer fact.
+
+    Only a failure replaces a recorded failure. None keeps the headline.
+    """
     newer = [fact for fact in unrecorded if recorded is None or fact.Time > recorded.Time]
     if failures := [fact for fact in newer if fact.Kind == facts.SWARM_FAILURE]:
         return failures[-1]
@@ -84,7 +93,7 @@ def _choose_headline(
 
 
 def _set_headline(timeline: SubjectTimeline, headline: RecordedFact) -> SubjectTimeline:
-    """Replace the headline, and remove the parts that explained the previous headline."""
+    """Replace the headline; clear the resolution, context and lines, and advise its command."""
     advice = [Advice("See", headline.Command)]
     return replace(
         timeline, Headline=add_text(headline), Over=None, Context="", Lines=[], Advice=advice

@@ -26,12 +26,14 @@ class ReplicaView:
         return check_swarm(self._store.tables, time.time_ns())
 
     def find_subject(self, name: str) -> str | None:
+        """Return a service's name, or "node HOSTNAME" (the prefix is optional), or else None."""
         if self._store.tables.find_named(Service, name):
             return name
         subject = f"node {name.removeprefix('node ')}"
         return subject if self._find_node(subject) else None
 
     def extend_timeline(self, timeline: SubjectTimeline, since_s: float) -> SubjectTimeline:
+        """Add the state of the subject's service or node; return other timelines unchanged."""
         tables = self._store.tables
         if service := tables.find_named(Service, timeline.Subject):
             return extend_service_timeline(timeline, service, tables, since_s, time.time_ns())
@@ -39,6 +41,7 @@ class ReplicaView:
         return extend_node_timeline(timeline, node) if node else timeline
 
     async def send_once(self, receiver_id: str, message: QueuedMessage, send: SendAlert) -> bool:
+        """Send an alert, deduplicated among managers if it concerns the swarm; False: retry."""
         if not self._is_shared(message):
             return await send()
         self._alerted.add(message.subject)
@@ -55,7 +58,7 @@ class ReplicaView:
         }
 
     def _find_node(self, subject: str) -> Node | None:
-        """Return a subject's node. A machine that has joined again also has an old entry."""
+        """Return a subject's node, preferring a ready one: a rejoined machine has two entries."""
         nodes = [
             node
             for node in self._store.tables.all(Node)

@@ -70,7 +70,10 @@ class SwarmWatch:
         }
 
     def take_entries(self, problems: Mapping[str, Problem]) -> list[FactEntry]:
-        """Return new failures, each only once, and the outages that have lasted long enough."""
+        """Return new failures, each only once, and the outages that have lasted `calm_s / 4`.
+
+        Outages of subjects with an open problem are skipped.
+        """
         entries = []
         for subject, health in self._health.items():
             problem = problems.get(subject)
@@ -89,6 +92,11 @@ class SwarmWatch:
         return entries
 
     def _is_new(self, failure: RecordedFact, problem: Problem | None, *, is_job: bool) -> bool:
+        """Return whether an unseen failure should be applied.
+
+        Without an open problem it must be a job's, or younger than `calm_s`. Otherwise it must be
+        newer than that problem, and of another container.
+        """
         if self._seen_failures.get(failure.Subject) == failure.Time:
             return False
         if problem is None:
@@ -105,7 +113,10 @@ class SwarmWatch:
         return [health.success for health in self._health.values() if health.success]
 
     def list_pinned(self, problems: Mapping[str, Problem]) -> set[str]:
-        """Return the subjects whose problems must not be resolved by time alone."""
+        """Return the subjects whose problems must not be resolved by time alone.
+
+        These are jobs without a success, or all subjects while the swarm has no leader.
+        """
         if SWARM_SUBJECT in problems:  # without a leader, the replica is out of date
             return set(self._health)
         return {

@@ -49,7 +49,10 @@ class RecordServices(Collaborator, kw_only=True):
         }
 
     async def _listen_history(self, stream: GrpcStream) -> None:
-        """Stream the build history's events that the client's request selects."""
+        """Stream the selected history events, following new ones unless `EarlyExit` is set.
+
+        A `Filter` isn't applied; it only disables `Limit`.
+        """
         request = await read_request(stream, HistoryRequest)
         events = self.history.listen(
             reference=request.Ref,
@@ -61,7 +64,7 @@ class RecordServices(Collaborator, kw_only=True):
             await stream.send(encode(event))
 
     async def _update_history(self, request: HistoryUpdate) -> Message:
-        """Delete, pin or unpin a record of the build history."""
+        """Delete, pin or unpin a record of the build history; `Finalize` does nothing."""
         if request.Delete:
             await self.history.remove(request.Ref)
         elif not request.Finalize:  # Finalize requests traces, which records don't need
@@ -69,6 +72,7 @@ class RecordServices(Collaborator, kw_only=True):
         return Empty()
 
     async def _describe_blob(self, request: InfoRequest) -> Message:
+        """Return the digest and size of a history or image blob. Raises NotFound."""
         path = await self.workers.run(self._find_blob, request.digest)
         return ContentInfoResponse(BlobInfo(request.digest, path.stat().st_size))
 

@@ -55,20 +55,24 @@ class BuildServices(Collaborator, kw_only=True):
         }
 
     async def _solve(self, request: SolveRequest) -> Message:
+        """Run a build, and return its exporter's response."""
         return SolveResponse(dict(await self.solves.solve(request)))
 
     async def _send_status(self, stream: GrpcStream) -> None:
+        """Stream the progress updates of the build that `Ref` names."""
         request = await read_request(stream, StatusRequest)
         async for update in self.solves.watch(request.Ref):
             await stream.send(encode(update))
 
     async def _list_workers(self, _: Empty) -> Message:
+        """Return the engine's single worker."""
         return ListWorkersResponse([self.worker.make_record()])
 
     async def _report_version(self, _: Empty) -> Message:
         return InfoResponse(make_version())
 
     async def _list_cache(self, request: DiskUsageRequest) -> Message:
+        """Return the build cache records that match the request's filters."""
         filters = parse_buildkit_filters(request.filter)
         records = await self.cache.list_records()
         return DiskUsageResponse(
@@ -76,6 +80,7 @@ class BuildServices(Collaborator, kw_only=True):
         )
 
     async def _prune(self, stream: GrpcStream) -> None:
+        """Prune the build cache, then send one usage record for each deleted record."""
         request = await read_request(stream, PruneRequest)
         options = CachePruneOptions(
             everything=request.all,

@@ -64,7 +64,8 @@ class SocketLevelExceeded(Denied):
 def restrict(route: EngineRoute, path: str, access: SocketAccess) -> EngineRoute:
     """Return the route with redaction applied.
 
-    Raises SocketLevelExceeded if the socket may not call it.
+    Errors of start, stop and restart lose their text, except NoSuchContainer and NotModified.
+    Raises SocketLevelExceeded if the socket may not call the route.
     """
     required_level = MIN_LEVEL_BY_ROUTE.get(f"{route.method} {route.template}")
     rank = SOCKET_LEVELS.index(access.level) if access.level in SOCKET_LEVELS else -1

@@ -57,20 +57,24 @@ def redact_error(error: SampanError) -> SampanError:
 
 
 def _clear_secret_labels(labels: dict[str, str]) -> None:
+    """Blank the values of the backup dump and domain login labels, in place."""
     for key in labels:
         if "sampan" in key.lower() and guess_key(key) in {BACKUP_DUMP, DOMAIN_LOGIN}:
             labels[key] = ""
 
 
 def _clear_secrets(node: object, name: str = "") -> None:
-    """Recursively clear the secret fields of `node`, in place; `name` is its key."""
+    """Recursively replace the secret fields of `node` with empty values; `name` is its key.
+
+    Also clears volume and driver options, and secret labels. Skips everything under `Networks`.
+    """
     if isinstance(node, list):
         for element in node:
             _clear_secrets(element, name)
     elif isinstance(node, dict) and name == "Labels":
         _clear_secret_labels(node)
     elif isinstance(node, dict) and name != "Networks":  # its keys are arbitrary network names
-        # A volume.
+        # An object with a `Mountpoint` is a volume.
         options_key = "Options" if "Mountpoint" in node else _SECRET_FIELD_BY_PARENT.get(name)
         for key, value in node.items():
             if key in _SECRET_FIELDS or key == options_key:

@@ -21,11 +21,15 @@ def make_backup_routes(
     service: BackupService, coverage: BackupCoverage, pauses: BackupPauses
 ) -> list[EngineRoute]:
     async def run_job(kind: JobKind, call: EngineCall) -> web.StreamResponse:
+        """Begin a backup job of this kind, and stream its JSON lines."""
         lines = await service.begin(kind, await call.body(BackupRequest))
         return await streams.send_bytes(call, lines, JSON)
 
     async def pause(call: EngineCall) -> web.StreamResponse:
-        """Pause the containers, respond, and keep them paused until the client disconnects."""
+        """Pause the containers, respond, and keep them paused until the client disconnects.
+
+        Without a body and without `id`, responds 204.
+        """
         request = await call.optional_body(PauseRequest)
         ids = call.texts("id")
         if not (request or ids):

@@ -41,6 +41,7 @@ class BatchRouter(Collaborator, kw_only=True):
 
 
 def _parse_container(call: EngineCall, spec: WantedContainer) -> RequestedContainer:
+    """Convert one entry, adapting its create request and port warnings to the API version."""
     return RequestedContainer(
         name=spec.Name,
         request=adapt_request(spec.Config, call.response_version),
@@ -51,6 +52,7 @@ def _parse_container(call: EngineCall, spec: WantedContainer) -> RequestedContai
 
 
 async def _encode_reports(batches: AsyncIterator[Sequence[BatchEvent]]) -> AsyncIterator[bytes]:
+    """Yield each batch as JSON lines with the container's `Name`; close `batches` at the end."""
     try:
         async for events in batches:
             yield b"".join(

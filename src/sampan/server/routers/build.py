@@ -27,6 +27,7 @@ class BuildRouter(Collaborator, kw_only=True):
         ]
 
     async def build(self, call: EngineCall) -> web.StreamResponse:
+        """Build the uploaded context and stream the progress; `version=2` selects BuildKit."""
         query = call.request.query
         values = {name: query.getall(name) for name in query}
         if call.text("version") == "2":
@@ -35,10 +36,12 @@ class BuildRouter(Collaborator, kw_only=True):
         return await streams.send_progress(call, self.builds.build(request, call.chunks()))
 
     async def cancel(self, call: EngineCall) -> web.Response:
+        """Cancel the BuildKit build that `id` names; respond 204."""
         self.buildkit.cancel(call.text("id"))
         return call.empty(204)
 
     async def prune(self, call: EngineCall) -> web.Response:
+        """Prune the build cache; reply with `CachesDeleted` (or null) and `SpaceReclaimed`."""
         pruned = await self.cache.prune(parse_prune_query(call.text))
         return call.reply(
             {

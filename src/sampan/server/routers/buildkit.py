@@ -56,6 +56,7 @@ class ClientServices:
         self._methods = methods
 
     def supports(self, method: str) -> bool:
+        """Return whether the client has announced the method, ignoring case."""
         return method.lower() in self._methods
 
     def call(
@@ -76,7 +77,10 @@ class BuildKitRouter:
         ]
 
     async def serve_grpc(self, call: EngineCall) -> web.StreamResponse:
-        """Hijack the connection and serve BuildKit's gRPC services until it closes."""
+        """Hijack the connection and serve BuildKit's gRPC services until it closes.
+
+        Raises NoUpgrade unless the request asks for h2c.
+        """
         _check_upgrade(call)
         connection = GrpcConnection(
             call.connection,
@@ -90,7 +94,11 @@ class BuildKitRouter:
         return NoResponse()
 
     async def serve_session(self, call: EngineCall) -> web.StreamResponse:
-        """Upgrade the connection to gRPC, so that builds can call the client's services."""
+        """Upgrade the connection to gRPC, so that builds can call the client's services.
+
+        Runs until the connection closes. Raises NoUpgrade, and rejects an unavailable session ID
+        before the upgrade.
+        """
         _check_upgrade(call)
         session_id = call.request.headers.get(_SESSION_ID_HEADER, "")
         self._sessions.check_id_available(session_id)
@@ -120,7 +128,10 @@ class BuildKitRouter:
     async def _run_session(
         self, session_id: str, methods: Sequence[str], connection: GrpcConnection, shared_key: str
     ) -> None:
-        """Register a client's session, run its connection, and unregister it when that closes."""
+        """Register a client's session, run its connection, and unregister it when that closes.
+
+        Checks the session's health meanwhile, and always closes the connection.
+        """
         client = ClientServices(connection, frozenset(method.lower() for method in methods))
         health_task = asyncio.ensure_future(_watch_health(client, connection))
         try:
@@ -150,7 +161,10 @@ def _check_upgrade(call: EngineCall) -> None:
 
 
 async def _watch_health(client: ClientServices, connection: GrpcConnection) -> None:
-    """Check the session's health periodically; close it after two consecutive failures."""
+    """Check the session's health every 20 s; close it after two consecutive failures.
+
+    Returns immediately if the client has no health service.
+    """
     failures = 0
     while client.supports(HEALTH) and failures < MAX_HEALTH_FAILURES:
         await asyncio.sleep(HEALTH_INTERVAL_S)

@@ -33,21 +33,23 @@ class ContainerFilesRouter:
         ]
 
     async def describe(self, call: EngineCall) -> ProjectFileState:
+        """Return the state of the files that the query's `path` and `container` values name."""
         return await describe_files(self.archives, call.texts("path"), call.texts("container"))
 
     async def stat(self, call: EngineCall) -> web.Response:
+        """Respond with the metadata of `path` in STAT_HEADER, and no body."""
         path_stat = await self.archives.stat(call.params["id"], _read_path(call))
         return web.Response(headers={STAT_HEADER: path_stat.encode_header()})
 
     async def read(self, call: EngineCall) -> web.StreamResponse:
-        """Send a path of the container as a tar archive."""
+        """Send a path of the container as a tar archive, with its metadata in STAT_HEADER."""
         outlet = SocketOutlet(call)
         path_stat, chunks = await self.archives.get(call.params["id"], _read_path(call), outlet)
         headers = {STAT_HEADER: path_stat.encode_header()}
         return await streams.send_bytes(call, chunks, TAR, headers=headers, outlet=outlet)
 
     async def write(self, call: EngineCall) -> web.Response:
-        """Extract the request's tar archive into a path of the container."""
+        """Extract the request's tar archive into a path of the container; respond 200."""
         await self.archives.put(
             call.params["id"],
             _read_path(call),
@@ -58,15 +60,22 @@ class ContainerFilesRouter:
         return call.empty(200)
 
     async def list_changes(self, call: EngineCall) -> web.Response:
+        """Reply with the container's file system changes, or null if there are none."""
         changes = list(await self._changes.list(call.params["id"]))
         return call.reply(changes or None)
 
     async def export(self, call: EngineCall) -> web.StreamResponse:
+        """Stream the container's file system as a tar, typed application/octet-stream."""
         outlet = SocketOutlet(call)
         chunks = self._changes.export(call.params["id"], outlet)
         return await streams.send_bytes(call, chunks, "application/octet-stream", outlet=outlet)
 
     async def commit(self, call: EngineCall) -> web.Response:
+        """Commit a container, pausing it by default; reply 201 with the image's `Id`.
+
+        Each value of `changes` may have several lines. The optional body is the image's
+        configuration.
+        """
         request = CommitRequest(
             container=call.text("container"),
             repo=call.text("repo"),
@@ -81,6 +90,7 @@ class ContainerFilesRouter:
 
 
 def _read_path(call: EngineCall) -> str:
+    """Return the query's `path`. Raises InvalidArgument if it is empty."""
     path = call.text("path")
     if not path:
         raise InvalidArgument("bad parameter: path cannot be empty")

@@ -35,7 +35,10 @@ class ContainerIoRouter:
         ]
 
     async def attach(self, call: EngineCall) -> web.StreamResponse:
-        """Hijack the connection and attach it to the container's streams until either closes."""
+        """Hijack the connection and attach it to the container's streams until either closes.
+
+        An attach error is returned as plain text with its status, not as JSON.
+        """
         try:
             session = await self._attacher.attach(call.params["id"], _read_attach_options(call))
         except SampanError as error:  # dockerd sends this error as plain text
@@ -48,7 +51,10 @@ class ContainerIoRouter:
         return NoResponse()
 
     async def attach_websocket(self, call: EngineCall) -> web.StreamResponse:
-        """Attach a WebSocket to the container's streams until either closes."""
+        """Attach a WebSocket to the container's streams until either closes.
+
+        Before API 1.42, all three streams are attached regardless of the query.
+        """
         options = _read_attach_options(call)
         if call.version < WEBSOCKET_STREAMS_SINCE:
             options = replace(options, stdin=True, stdout=True, stderr=True)
@@ -61,11 +67,17 @@ class ContainerIoRouter:
         return socket
 
     async def resize(self, call: EngineCall) -> web.Response:
+        """Resize the container's terminal to the query's `h` and `w`; respond 200."""
         rows, columns = read_terminal_size(call)
         await self._attacher.resize(call.params["id"], rows=rows, columns=columns)
         return call.empty(200)
 
     async def send_logs(self, call: EngineCall) -> web.StreamResponse:
+        """Stream the container's logs, multiplexed unless it has a terminal.
+
+        Headers are sent immediately. `details` is ignored on a restricted socket, and `until`
+        before API 1.35.
+        """
         options = LogSelection(
             stdout=call.flag("stdout"),
             stderr=call.flag("stderr"),

@@ -23,7 +23,11 @@ class DiskUsageRouter:
         return [EngineRoute("GET", "/system/df", self.measure, ApiVersion(1, 25))]
 
     async def measure(self, call: EngineCall) -> web.Response:
-        """Respond with the disk usage in the API version's format; totals include the trash."""
+        """Respond with the disk usage of the kinds in `type`, by default all.
+
+        Before API 1.52 the response has the lists; later it has totals, which include the trash;
+        1.52 has both. Raises InvalidArgument for an unknown type.
+        """
         kinds = frozenset(call.texts("type")) or USAGE_KINDS
         for kind in sorted(kinds - USAGE_KINDS):
             raise InvalidArgument(f"unknown object type: {kind}")

@@ -54,6 +54,11 @@ class EventsRouter:
         return [EngineRoute("GET", "/events", self.send_events)]
 
     async def send_events(self, call: EngineCall) -> web.StreamResponse:
+        """Stream the matching events, in a content type negotiated from `Accept`.
+
+        A restricted socket gets redacted events, and no `who`. Before API 1.52, events have the
+        legacy fields. Raises InvalidArgument for a malformed time, or if `since` is after `until`.
+        """
         since_ns = parse_timestamp_ns(call.text("since"))
         until_ns = parse_timestamp_ns(call.text("until"))
         if since_ns is not None and until_ns is not None and until_ns < since_ns:
@@ -94,7 +99,10 @@ class EventsRouter:
     async def _follow(
         self, since_ns: int | None, until_ns: int | None
     ) -> AsyncGenerator[list[EngineEvent], None]:
-        """Yield events in batches: first from the history, then live ones."""
+        """Yield events in batches: first from the history, then live ones up to `until_ns`.
+
+        Without `since_ns` and `until_ns`, no history is replayed.
+        """
         # No await between subscribing and reading the history, so there is no gap or duplicate.
         with self._events.subscribe() as live:
             if since_ns is not None or until_ns is not None:
@@ -174,6 +182,10 @@ def matches_filters(event: EngineEvent, filters: Filters) -> bool:
 
 
 def _matches_action(action: str, filters: Filters) -> bool:
+    """Return whether the `event` filter is unset or names the action.
+
+    `health_status`, `exec_create` and `exec_start` match as prefixes.
+    """
     if "event" not in filters:
         return True
     return any(
@@ -193,6 +205,10 @@ def _matches_actor(event: EngineEvent, filters: Filters, key: str) -> bool:
 
 
 def _matches_image(event: EngineEvent, filters: Filters) -> bool:
+    """Return whether the `image` filter is unset or names the actor's id or image.
+
+    The image is a container's `image` attribute, or else `name`. The filter may omit the tag.
+    """
     if "image" not in filters:
         return True
     name = event.attributes.get("image" if event.type == "container" else "name", "")
@@ -201,5 +217,6 @@ def _matches_image(event: EngineEvent, filters: Filters) -> bool:
 
 
 def _strip_tag(name: str) -> str:
+    """Remove a trailing `:tag`, but not a registry's port."""
     head, colon, tail = name.rpartition(":")
     return head if colon and "/" not in tail else name

@@ -26,6 +26,7 @@ class ExecRouter:
         ]
 
     async def create(self, call: EngineCall) -> web.Response:
+        """Create an exec, and reply 201 with its `Id`."""
         exec_id = await self._execs.create(call.params["id"], await call.body(ExecCreate))
         return call.reply({"Id": exec_id}, status=201)
 
@@ -60,6 +61,7 @@ class ExecRouter:
         return NoResponse()
 
     async def resize(self, call: EngineCall) -> web.Response:
+        """Resize the exec's terminal to the query's `h` and `w`; respond 200."""
         rows, columns = read_terminal_size(call)
         await self._execs.resize(call.params["id"], rows=rows, columns=columns)
         return call.empty(200)
@@ -77,7 +79,7 @@ def read_terminal_size(call: EngineCall) -> tuple[int, int]:
 
 
 def _read_dimension(call: EngineCall, name: str, dimension: str) -> int:
-    """Parse the query parameter `name` as a terminal's `dimension`. Raises InvalidArgument."""
+    """Parse the query parameter `name` as a `dimension` of 0 to 65535. Raises InvalidArgument."""
     text = call.request.query.get(name, "")
     digits = text.removeprefix("-")
     if not (digits.isascii() and digits.isdecimal()):

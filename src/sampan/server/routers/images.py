@@ -55,6 +55,11 @@ class ImagesRouter(Collaborator, kw_only=True):
         ]
 
     async def list(self, call: EngineCall) -> web.Response:
+        """Reply with the image summaries in the API version's format.
+
+        Container counts need API 1.51, `manifests` 1.47 and `identity` 1.54. Raises InvalidArgument
+        for `identity` without `manifests`.
+        """
         identity = call.version >= IDENTITY_SINCE and call.flag("identity")
         if identity and not call.flag("manifests"):
             raise InvalidArgument("conflicting options: identity requires manifests=1")
@@ -69,6 +74,7 @@ class ImagesRouter(Collaborator, kw_only=True):
         return call.reply_plain([adapt_summary(call.version, summary) for summary in images])
 
     async def inspect(self, call: EngineCall) -> web.Response:
+        """Reply with the image in the API version's format; `manifests` needs API 1.48."""
         image = await self.inspector.inspect(
             call.params["name"],
             platform=call.platform(),
@@ -78,6 +84,7 @@ class ImagesRouter(Collaborator, kw_only=True):
         return call.reply_plain(newer_versions.adapt_image(adapted, call.response_version))
 
     async def list_attestations(self, call: EngineCall) -> web.Response:
+        """Reply with the image's attestations. Raises InvalidArgument for several platforms."""
         platforms = call.repeated_platforms()
         if len(platforms) > 1:
             raise InvalidArgument("only one platform can be requested")
@@ -94,10 +101,15 @@ class ImagesRouter(Collaborator, kw_only=True):
         return call.reply(await self.inspector.list_history(name, platform=call.platform()))
 
     async def tag(self, call: EngineCall) -> web.Response:
+        """Tag the image as `repo` and `tag`; respond 201."""
         await self.tagger.tag(call.params["name"], call.text("repo"), call.text("tag"))
         return call.empty(201)
 
     async def remove(self, call: EngineCall) -> web.Response:
+        """Remove the image, and reply with what was untagged and deleted.
+
+        Raises InvalidArgument for a blank name.
+        """
         name = call.params.get("name", "")
         force = call.flag("force")
         if not name.strip():

@@ -64,6 +64,7 @@ class InspectionRouter(Collaborator, kw_only=True):
         ]
 
     async def list(self, call: EngineCall) -> web.Response:
+        """Reply with the matching containers in the API version's format, reusing cached rows."""
         rows = await self.lister.list_rows(
             _read_filters(call),
             include_stopped=call.flag("all"),
@@ -78,6 +79,7 @@ class InspectionRouter(Collaborator, kw_only=True):
         return call.reply_plain(cache.encode(rows))
 
     async def inspect(self, call: EngineCall) -> web.Response:
+        """Reply with the container in the API version's format; `size` adds its sizes."""
         container = await self.inspector.inspect(call.params["id"], size=call.flag("size"))
         adapted = adapt_inspect(call.version, container)
         if call.response_version < newer_versions.LEGACY_FIELDS_REMOVED_IN:
@@ -85,12 +87,17 @@ class InspectionRouter(Collaborator, kw_only=True):
         return call.reply_plain(newer_versions.adapt_container(codec.to_plain(adapted)))
 
     async def list_processes(self, call: EngineCall) -> web.Response:
+        """Reply with `Titles` and `Processes`; `ps_args` defaults to `-ef`."""
         table = await self.processes.top(call.params["id"], call.text("ps_args", "-ef"))
         return call.reply(
             {"Processes": [list(row) for row in table.rows], "Titles": list(table.titles)}
         )
 
     async def send_stats(self, call: EngineCall) -> web.StreamResponse:
+        """Stream the container's stats as JSON lines, or one sample with `stream=0`.
+
+        Headers are sent immediately.
+        """
         follow = call.flag("stream", default=True)
         samples = self.sampler.stream(
             call.params["id"], follow=follow, one_shot=call.flag("one-shot")
@@ -104,6 +111,7 @@ class InspectionRouter(Collaborator, kw_only=True):
 async def _encode_stats(
     samples: AsyncIterator[ContainerStats], *, is_recent: bool
 ) -> AsyncIterator[bytes]:
+    """Yield each sample as a JSON line, in the format of API 1.52 if `is_recent`."""
     async for sample in samples:
         yield codec.encode(
             newer_versions.adapt_stats(codec.to_plain(sample)) if is_recent else sample

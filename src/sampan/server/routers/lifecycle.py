@@ -58,6 +58,10 @@ class LifecycleRouter(Collaborator, kw_only=True):
         ]
 
     async def create(self, call: EngineCall) -> web.Response:
+        """Create a container from the version-adapted body; reply 201 with `Id` and `Warnings`.
+
+        Raises InvalidArgument for an empty body.
+        """
         request = await call.optional_body(CreateRequest)
         if request is None:
             raise InvalidArgument("invalid JSON: EOF")
@@ -71,6 +75,10 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.reply({"Id": created.id, "Warnings": warnings}, status=201)
 
     async def start(self, call: EngineCall) -> web.Response:
+        """Start the container; respond 204.
+
+        Raises Unsupported for `checkpoint`, and InvalidArgument for a body with settings.
+        """
         if call.text("checkpoint"):
             raise Unsupported("starting from a checkpoint is not supported by this engine")
         if (call.request.content_length or 0) > _MAX_START_BODY_BYTES:
@@ -106,7 +114,10 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.empty()
 
     async def wait(self, call: EngineCall) -> web.StreamResponse:
-        """Send the headers now and the exit code later; `docker run` waits for the headers."""
+        """Send the headers now and the exit code later; `docker run` waits for the headers.
+
+        `condition` is ignored before API 1.30.
+        """
         condition = call.text("condition") if call.version >= CONDITIONS_SINCE else ""
         handle = self.waiter.register(call.params["id"], condition)
         return await streams.send_bytes(call, _encode_outcome(handle), JSON, eager_headers=True)
@@ -116,6 +127,10 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.empty()
 
     async def update(self, call: EngineCall) -> web.Response:
+        """Update the container's settings, and reply with `Warnings` (or null).
+
+        PidsLimit is ignored before API 1.40, and empty block I/O lists before 1.55.
+        """
         request = await call.body(UpdateRequest)
         if call.version < PIDS_LIMIT_SINCE:
             request = msgspec.structs.replace(request, PidsLimit=None)
@@ -126,6 +141,10 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.reply(ContainerUpdated(Warnings=list(warnings) or None))
 
     async def remove(self, call: EngineCall) -> web.Response:
+        """Remove a container into the trash, or with `link` only a link; respond 204.
+
+        Before a container's removal, cancels its deploy and reverts its stop-first update.
+        """
         reference = call.params["id"]
         is_forced = call.flag("force")
         if not call.flag("link") and await self.actions.prepare_removal(reference, force=is_forced):
@@ -140,6 +159,7 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.empty()
 
     async def prune(self, call: EngineCall) -> web.Response:
+        """Prune containers into the trash; reply with their IDs (or null) and the freed bytes."""
         with call.using_trash():
             removed, freed_bytes = await self.remover.prune(call.filters())
         return call.reply(
@@ -148,11 +168,12 @@ class LifecycleRouter(Collaborator, kw_only=True):
 
 
 def _read_stop_signal(call: EngineCall) -> str | None:
+    """Return the query's `signal`; None if it is empty, or before API 1.42."""
     return call.text("signal") or None if call.version >= STOP_SIGNAL_SINCE else None
 
 
 async def _encode_outcome(handle: WaitHandle) -> AsyncIterator[bytes]:
-    """Wait for the container's exit, and yield its exit code and any error as JSON."""
+    """Wait, then yield `{"StatusCode": N}` with any `Error`; closing cancels the wait."""
     try:
         outcome = await handle.result()
         result: dict[str, Any] = {"StatusCode": outcome.exit_code}

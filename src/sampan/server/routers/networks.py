@@ -39,16 +39,19 @@ def make_network_routes(
         return await networks.create(request)
 
     async def inspect(call: EngineCall) -> NetworkView:
+        """Return the network, without `Status` before API 1.52."""
         scope = call.text("scope")
         verbose = call.flag("verbose")
         network = await networks.inspect(call.subject, scope=scope, verbose=verbose)
         return replace(network, Status=None) if call.version < STATUS_SINCE else network
 
     async def remove(call: EngineCall) -> None:
+        """Remove the network into the trash."""
         with call.using_trash():
             await networks.remove(call.subject)
 
     async def prune(call: EngineCall) -> NetworksPruned:
+        """Prune unused networks into the trash."""
         with call.using_trash():
             return await networks.prune(call.filters())
 

@@ -30,6 +30,7 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
         return swarm.control.services.inspect(call.subject, insert_defaults=defaults)
 
     async def update(call: EngineCall, spec: ServiceSpec) -> object:
+        """Update the service at the query's `version`; an absent `refreshImage` means None."""
         refresh_image = call.flag("refreshImage") if call.text("refreshImage") else None
         return await swarm.control.services.update(
             call.subject,
@@ -42,12 +43,14 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
         )
 
     async def check_image(call: EngineCall) -> object:
+        """Return `{"HasNewImage": ...}` for the service."""
         return {"HasNewImage": await swarm.control.services.has_new_image(call.subject)}
 
     async def rebalance(call: EngineCall) -> object:
         return await swarm.control.services.rebalance(call.subject)
 
     async def send_logs(call: EngineCall, *, is_task: bool = False) -> web.StreamResponse:
+        """Stream a service's or a task's logs, sending the headers immediately."""
         open_logs = (
             swarm.control.logs.open_task_logs if is_task else swarm.control.logs.open_service_logs
         )
@@ -73,6 +76,7 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
 
 
 def _read_log_request(call: EngineCall) -> "LogRequest":
+    """Parse the log options of the query; a restricted socket gets no log attributes."""
     from sampan.swarm.control.logs import LogRequest
     from sampan.swarm.messages import TaskLogOptions
 

@@ -23,10 +23,12 @@ def make_swarm_file_routes(swarm: Swarm) -> list[EngineRoute]:
 def _make_routes(
     kind: str, spec_type: type[Any], files: Callable[[], "SwarmFiles[Any, Any, Any]"]
 ) -> list[EngineRoute]:
+    """Return the list, create, inspect, remove and update routes of secrets or configs."""
     async def update(call: EngineCall, spec: object) -> None:
         """Update a secret or config.
 
-        Accepts our extensions `content` (new, previous) and `then` (a signal, restart, nothing).
+        Raises InvalidArgument unless `version` is a number. Accepts our extensions `content` (new,
+        previous) and `then` (a signal, restart, nothing).
         """
         from sampan.swarm.control.revisions import ContentUpdate
 

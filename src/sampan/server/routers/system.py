@@ -45,6 +45,10 @@ class SystemRouter:
         ]
 
     async def ping(self, call: EngineCall) -> web.Response:
+        """Respond "OK", uncached, with the headers `Builder-Version` and `Swarm`.
+
+        A HEAD request gets no body, and calls `on_client`.
+        """
         body = b"OK"
         if call.request.method == "HEAD":
             body = b""
@@ -64,6 +68,11 @@ class SystemRouter:
         return call.reply(self._system.version())
 
     async def show_info(self, call: EngineCall) -> web.Response:
+        """Reply with /info, adding the warnings about devices and the swarm.
+
+        From API 1.50 it lists the discovered devices. Older versions get the `BridgeNf*` fields,
+        and before 1.49 each commit's `Expected`.
+        """
         info = self._system.info()
         device_names, device_errors = await self._list_devices() if self._list_devices else ([], [])
         warnings = [*(info.Warnings or ()), *device_errors, *(info.Swarm.Warnings or ())]

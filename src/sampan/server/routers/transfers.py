@@ -44,7 +44,11 @@ class TransfersRouter(Collaborator, kw_only=True):
         ]
 
     async def create(self, call: EngineCall) -> web.StreamResponse:
-        """Pull an image, or import one from a tar archive or URL, and stream the progress."""
+        """Pull `fromImage`, or else import `fromSrc`, and stream the progress.
+
+        `fromSrc` is a URL, or `-` for a tar archive in the body. Raises InvalidArgument if both are
+        missing.
+        """
         name = call.text("fromImage")
         source = call.text("fromSrc")
         if name:
@@ -71,6 +75,7 @@ class TransfersRouter(Collaborator, kw_only=True):
         return await streams.send_progress(call, items)
 
     async def push(self, call: EngineCall) -> web.StreamResponse:
+        """Push the image with the X-Registry-Auth credentials, and stream the progress."""
         name = call.params["name"]
         tag = call.text("tag")
         items = self.pusher.push(
@@ -79,6 +84,7 @@ class TransfersRouter(Collaborator, kw_only=True):
         return await streams.send_progress(call, items)
 
     async def load(self, call: EngineCall) -> web.StreamResponse:
+        """Load images from the body's archive, and stream the progress; `quiet` by default."""
         # Quiet by default, contrary to the API documentation: docker-py expects the response to
         # begin only once the images are loaded.
         items = self.loader.load(
@@ -89,7 +95,7 @@ class TransfersRouter(Collaborator, kw_only=True):
         return await streams.send_progress(call, items)
 
     async def save(self, call: EngineCall) -> web.StreamResponse:
-        """Send the images named in the query as one tar archive."""
+        """Send the images in `names`, repeated or comma-separated, as one tar archive."""
         names = [name for text in call.texts("names") for name in text.split(",")]
         return await self._send_archive(call, names)
 
@@ -98,6 +104,7 @@ class TransfersRouter(Collaborator, kw_only=True):
         return await self._send_archive(call, [call.params["name"]])
 
     async def _send_archive(self, call: EngineCall, names: Sequence[str]) -> web.StreamResponse:
+        """Stream the images as one tar archive, limited to the query's `platform` values."""
         outlet = SocketOutlet(call)
         chunks = self.saver.save(names, call.repeated_platforms(), outlet)
         return await streams.send_bytes(call, chunks, TAR, outlet=outlet)

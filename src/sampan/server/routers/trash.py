@@ -15,7 +15,10 @@ def make_trash_routes(
     trash: TrashService, preview: PrunePreview, delete_logs: DeleteLogs
 ) -> list[EngineRoute]:
     async def empty(call: EngineCall) -> object:
-        """Permanently delete the named or all trash entries, and their recorded logs."""
+        """Permanently delete the named or all trash entries, and their recorded logs.
+
+        Without names, deletes the logs of all removed containers. Returns the TrashReport.
+        """
         report = await trash.empty(call.texts("name"))
         await delete_logs([entry.Id for entry in report.Items] if call.texts("name") else None)
         return report

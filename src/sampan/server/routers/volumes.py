@@ -28,6 +28,7 @@ class VolumeSending(Protocol):
 
 def make_volume_routes(volumes: Volumes, sender: VolumeSending) -> list[EngineRoute]:
     async def create(call: EngineCall, request: VolumeCreate) -> object:
+        """Create a volume. Raises Unsupported for a cluster volume, from API 1.42."""
         if request.ClusterVolumeSpec is not None and call.version >= CLUSTER_VOLUMES_SINCE:
             raise Unsupported("cluster volumes are not supported by this engine")
         return await volumes.create(request)
@@ -40,10 +41,12 @@ def make_volume_routes(volumes: Volumes, sender: VolumeSending) -> list[EngineRo
         raise Unavailable("volume update only valid for cluster volumes, but swarm is unavailable")
 
     async def remove(call: EngineCall) -> None:
+        """Remove the volume into the trash."""
         with call.using_trash():
             await volumes.remove(call.subject, force=call.flag("force"))
 
     async def prune(call: EngineCall) -> object:
+        """Prune volumes into the trash; before API 1.42, `all` defaults to true."""
         filters = call.filters()
         if call.version < ANONYMOUS_ONLY_SINCE and "all" not in filters:
             filters = Filters({**filters.values, "all": ("true",)})

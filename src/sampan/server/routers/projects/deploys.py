@@ -67,6 +67,7 @@ class DeployRouter(Collaborator, kw_only=True):
         ]
 
     async def _deploy(self, call: EngineCall) -> web.StreamResponse:
+        """Begin a deploy and stream it; without a driver, only record it and reply "done"."""
         request = await call.body(DeployRequest)
         if request.Driver is ChangeDriver.NONE:
             await self.service.record_change(call.subject, request)
@@ -82,8 +83,9 @@ class DeployRouter(Collaborator, kw_only=True):
     ) -> web.StreamResponse:
         """Start the change and stream its events; respond "outdated" if the project changed.
 
-        For a client-driven change, take snapshots and hold the request open. The change is
-        cancelled if the request ends before the client releases it.
+        Objects that it removes go to the trash. For a client-driven change, takes snapshots and
+        holds the request open; that change is cancelled if the request ends before the client
+        releases it.
         """
         try:
             with call.using_trash():
@@ -107,11 +109,13 @@ class DeployRouter(Collaborator, kw_only=True):
         return await streams.send_bytes(call, _stream_change(run), JSON, eager_headers=True)
 
     async def _cancel(self, call: EngineCall) -> None:
+        """Cancel the change; the query's `rollback` says that a rollback is to follow."""
         await self.service.cancel(
             call.subject, call.params["id"], for_rollback=call.flag("rollback")
         )
 
     async def _finish(self, call: EngineCall) -> dict[str, str]:
+        """Finish the change, with the client's `error` if any; return `{"Summary": ...}`."""
         return {
             "Summary": await self.service.finish(
                 call.subject, call.params["id"], call.text("error")
@@ -119,11 +123,11 @@ class DeployRouter(Collaborator, kw_only=True):
         }
 
     async def _roll_back_container(self, call: EngineCall) -> dict[str, str]:
-        """Roll back the last update of a standalone container, and wait for the result.
+        """Roll back a standalone container's last update; return the result's `Id` and `Image`.
 
-        If an earlier rollback's result was never delivered, return that instead of rolling back
-        again. Raises Conflict for a project's service or during an update, and NotFound without a
-        recorded update.
+        `with-data` also restores its data. If an earlier rollback's result was never delivered,
+        returns that instead of rolling back again. Raises Conflict for a project's service or
+        during an update, and NotFound without a recorded update.
         """
         service = self.service
         container = service.registry.get(call.text("container"))

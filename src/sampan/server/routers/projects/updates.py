@@ -67,15 +67,17 @@ class UpdateRouter(Collaborator, kw_only=True):
         ]
 
     async def list_changes(self, call: EngineCall) -> web.Response:
+        """Reply with the project's changes and their differences; `failed` adds failed ones."""
         histories = self.replacer.histories
         return call.reply(
             await histories.describe_changes(call.subject, failed=call.flag("failed"))
         )
 
     async def record_change(self, call: EngineCall) -> web.Response:
-        """Record a change or its error in the project's history.
+        """Record the body's error, if any, and its change in the project's history; respond 204.
 
-        Without an error, raises Conflict while another change of the project runs.
+        Raises Conflict while another change of the project runs (unless there is an error), or for
+        a rollback during an update.
         """
         body = await call.body(ChangeRequest)
         histories = self.replacer.histories
@@ -106,6 +108,7 @@ class UpdateRouter(Collaborator, kw_only=True):
         return await preview_update(self.replacer, old, adapt_request(body, call.response_version))
 
     async def replace(self, call: EngineCall) -> web.StreamResponse:
+        """Replace the container, and stream the stages as JSON; a failure is the last stage."""
         body = await call.body(ReplaceRequest)
         return await streams.send_bytes(call, self._report_stages(call, body), JSON)
 
@@ -202,6 +205,7 @@ class UpdateRouter(Collaborator, kw_only=True):
 
 
 def _describe_stage(stage: str, container: Container, detail: str) -> dict[str, str]:
+    """Return a stage's object, with `detail` as `Detail` for "created" and else as `Progress`."""
     if stage == "created":  # released clients print any `Detail` as the reason for stopping first
         return {"Stage": stage, "Id": container.id, "Detail": detail}
     return {"Stage": stage, "Id": container.id, "Detail": "", "Progress": detail}
