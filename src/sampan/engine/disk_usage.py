@@ -44,7 +44,11 @@ class DiskUsages(StoreUser, kw_only=True):
     binds: Path  # the directory of bind mounts' snapshots
 
     async def measure(self, kinds: frozenset[str]) -> DiskUsage:
-        """Measure the requested kinds of objects; the lists of other kinds are None."""
+        """Measure the requested kinds of objects; the lists of other kinds are None.
+
+        The kinds are "image", "container", "volume" (which includes bind mounts' snapshots) and
+        "build-cache". Measuring images also has the sweeper review the images in the trash.
+        """
         images = containers = volumes = cache = None
         size_bytes = binds_bytes = 0
         if "image" in kinds:
@@ -95,7 +99,10 @@ class DiskUsages(StoreUser, kw_only=True):
     def _fill_image_rows(
         self, summaries: Iterable[ImageSummary], sizes: Counter[str], needed_ids: set[str]
     ) -> list[ImageSummary]:
-        """Fill in each image's disk space, and the part that it shares with other listed images."""
+        """Fill in each image's disk space, and the part that it shares with other listed images.
+
+        An image in `needed_ids` counts at least one container. Removed images are left out.
+        """
         rows_with_parts = [(row, self.images.uses.list_parts([row.Id])) for row in summaries]
         ref_counts = Counter(part for _, parts in rows_with_parts for part in parts)
         return [

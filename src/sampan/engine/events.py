@@ -93,9 +93,9 @@ class EventLog:
         time_ns: int = 0,
         container: "Container | None" = None,
     ) -> None:
-        """Record an event and pass it to all readers; `time_ns` 0 means now.
+        """Record an event and pass it to subscribers, observers and the recorder.
 
-        Events of `hidden` containers are dropped.
+        `time_ns` 0 means now. Events whose actor or `container` attribute is `hidden` are dropped.
         """
         if self.hidden and self.hidden & {actor_id, (attributes or {}).get("container")}:
             return
@@ -135,6 +135,7 @@ class EventLog:
         self._queue_note(EventNote(event, container, run_exit, run_exit.diagnosis))
 
     def _queue_note(self, note: EventNote) -> None:
+        """Queue a note for the recorder, dropping the oldest if full; call the note observers."""
         self.notes.append(note)
         for observer in self.note_observers:
             observer(note)
@@ -160,12 +161,17 @@ class EventLog:
         return len(self._live)
 
     def find_gap(self, since_ns: int) -> int:
-        """Return the number of the oldest event in memory if `since_ns` predates it, else 0."""
+        """Return the number of the oldest event in memory if earlier ones may be missing.
+
+        That is if `since_ns` predates this daemon, or the oldest event after some were dropped.
+        Otherwise return 0.
+        """
         first = self.published - len(self._history) + 1
         is_complete = since_ns > (self._history[0].time_ns if first > 1 else self.started_ns)
         return 0 if is_complete else first
 
     def list_history(self, since_ns: int, until_ns: int | None = None) -> list[EngineEvent]:
+        """Return the events in memory between the two times, inclusive, oldest first."""
         return [
             event
             for event in self._history

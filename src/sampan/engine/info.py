@@ -1,6 +1,8 @@
 """Information about the engine and its host: the data of /info and /version.
 
-The static properties are gathered once, at startup. Counts are computed on each call.
+The static properties are gathered once, at startup. Counts are computed on each call. In /info,
+proxy URLs have no credentials, `NGoroutines` counts threads, `DriverStatus` includes the trash, and
+the fields of unsupported resource limits are False.
 """
 
 import os
@@ -106,6 +108,7 @@ class EngineProperties(Struct, frozen=True):
 
 
 def read_machine_info() -> MachineInfo:
+    """Read the host's kernel, OS and memory; `cpus` counts those that this process may use."""
     uname = platform.uname()
     release = _read_os_release()
     page_bytes = os.sysconf("SC_PAGE_SIZE")
@@ -120,6 +123,7 @@ def read_machine_info() -> MachineInfo:
 
 
 def _read_os_release() -> dict[str, str]:
+    """Return the fields of os-release; empty if it can't be read."""
     try:
         return platform.freedesktop_os_release()
     except OSError:
@@ -127,7 +131,10 @@ def _read_os_release() -> dict[str, str]:
 
 
 def find_backing_filesystem(mountinfo: str, path: Path) -> str:
-    """Return the type of the file system that holds `path`, in dockerd's names."""
+    """Return the type of the file system that holds `path`, in dockerd's names.
+
+    That is "extfs" for ext2, ext3 and ext4, and "unknown" if no mount matches.
+    """
     best_match = ""
     filesystem = "unknown"
     text = f"{path}/"
@@ -160,6 +167,10 @@ class SystemInfo(Collaborator, kw_only=True):
         return self.swarm()
 
     def version(self) -> Version:
+        """Return /version: the Engine component, then one for each external program.
+
+        `GoVersion` has the Python version, and `Arch` is Go's name.
+        """
         shared: dict[str, Any] = {
             "ApiVersion": str(MAX_API_VERSION),
             "Arch": _GO_ARCH.get(self.host.architecture, self.host.architecture),
@@ -250,6 +261,7 @@ def _clear_unsupported_limits(info: Info, properties: EngineProperties) -> Info:
 
 
 def _list_plugins(properties: EngineProperties) -> PluginsInfo:
+    """Return the engine's volume and log drivers, and a fixed list of network drivers."""
     return PluginsInfo(
         Volume=list(properties.volume_drivers),
         Network=["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
@@ -272,6 +284,7 @@ def _describe_runtime(properties: EngineProperties) -> str:
 
 
 def _list_storage_driver_status(properties: EngineProperties) -> list[tuple[str, str]]:
+    """Return overlay2's status rows; only the backing file system and `userxattr` vary."""
     return [
         ("Backing Filesystem", properties.backing_filesystem),
         ("Supports d_type", "true"),
@@ -281,12 +294,14 @@ def _list_storage_driver_status(properties: EngineProperties) -> list[tuple[str,
 
 
 def _list_security_options(properties: EngineProperties) -> list[str]:
+    """Return the configured options with `apparmor` and `rootless` if active, and `cgroupns`."""
     apparmor = ["name=apparmor"] if properties.apparmor else []
     rootless = ["name=rootless"] if read_privileges().is_rootless else []
     return [*apparmor, *properties.security_options, *rootless, "name=cgroupns"]
 
 
 def _is_ipv4_forwarding_on() -> bool:
+    """Return whether the host forwards IPv4; False if the sysctl can't be read."""
     try:
         return Path("/proc/sys/net/ipv4/ip_forward").read_text().strip() == "1"
     except OSError:
@@ -294,6 +309,10 @@ def _is_ipv4_forwarding_on() -> bool:
 
 
 def _make_registry_config(properties: EngineProperties) -> RegistryServiceConfig:
+    """Return `RegistryConfig`: docker.io with its mirrors, and the insecure registries.
+
+    Insecure entries with a slash are CIDRs, listed after the loopback ranges. Mirrors end in `/`.
+    """
     networks = [entry for entry in properties.insecure_registries if "/" in entry]
     hosts = [entry for entry in properties.insecure_registries if "/" not in entry]
     mirrors = [f"{mirror.rstrip('/')}/" for mirror in properties.registry_mirrors]

@@ -65,7 +65,11 @@ class LocalNetworks(Collaborator, kw_only=True):
     is_in_swarm: Callable[[str], bool] = lambda _: False  # takes a network name
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
-        """Create a network. Raises Conflict for a name in use, InvalidArgument."""
+        """Create a network with the daemon's default options, and publish `create`.
+
+        The name is stripped, and warnings are joined in the reply. Raises Conflict for a name in
+        use (also in the swarm), Denied for a scope other than local, and InvalidArgument.
+        """
         if not request.Name.strip():
             raise InvalidArgument("network name can not be empty")
         check_length("network name", request.Name)
@@ -80,7 +84,10 @@ class LocalNetworks(Collaborator, kw_only=True):
     async def inspect(
         self, reference: str, *, scope: str = "", verbose: bool = False
     ) -> NetworkView:
-        """Describe a network with its containers and address usage. Raises NotFound."""
+        """Describe a network with its containers and address usage; `verbose` is ignored.
+
+        Raises NotFound, also if it has another `scope`.
+        """
         network = await self.service.get(reference)
         if scope and scope != network.scope:
             raise NotFound(f"network {reference} not found")
@@ -94,6 +101,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         return msgspec.structs.replace(description, Status=status)
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]:
+        """Describe the matching networks, without their containers. Raises InvalidFilter."""
         filters.check_keys(LIST_FILTERS)
         networks = await self.service.list()
         if "dangling" in filters:
@@ -110,7 +118,8 @@ class LocalNetworks(Collaborator, kw_only=True):
     async def remove(self, reference: str) -> None:
         """Remove a network, keeping it in the trash if eligible.
 
-        Raises Denied if the network is predefined, has endpoints, or is used by an update.
+        Publishes `destroy`, except for a config-only network. Raises NotFound, and Denied if the
+        network is predefined, has endpoints, or is used by an update.
         """
         network = await self.service.get(reference)
         for counterpart in self.containers.list_hidden():
@@ -136,9 +145,9 @@ class LocalNetworks(Collaborator, kw_only=True):
         return self.trash.receiving(records) if self.trash else nullcontext(set())
 
     async def recreate(self, old: LocalNetwork, name: str) -> Sequence[str]:
-        """Recreate a removed network, with new subnets if its own are taken; return warnings.
+        """Recreate a removed network as `name`, publish `create`, and return warnings.
 
-        Only a bridge network gets new subnets; other drivers raise Denied.
+        If its subnets are taken, a bridge network gets new ones; other drivers raise Denied.
         """
         spec = NetworkSpec(**{name: getattr(old, name) for name in NetworkSpec.__struct_fields__})
         if old.config_from:
@@ -159,8 +168,8 @@ class LocalNetworks(Collaborator, kw_only=True):
     async def list_prunable(self, filters: Filters) -> Sequence[LocalNetwork]:
         """Return the candidates for a prune, which may include predefined and in-use networks.
 
-        Excludes the networks that jobs, updates and restarting containers need. Raises
-        InvalidFilter.
+        Excludes config-only and swarm networks, and those that jobs, updates and restarting
+        containers need. Raises InvalidFilter.
         """
         filters.check_keys(PRUNE_FILTERS)
         until = filters.get("until")
@@ -206,6 +215,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         return NetworksPruned(NetworksDeleted=removed or None)
 
     async def _describe_containers_on(self, network: LocalNetwork) -> dict[str, NetworkContainer]:
+        """Describe the network's endpoints by container id, with the containers' names."""
         endpoints = await self.service.list_endpoints(network.id)
         return {
             container_id: _describe_container(
@@ -217,6 +227,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         }
 
     def _publish(self, action: str, network: LocalNetwork) -> None:
+        """Publish a network event, with the network's name and its driver as `type`."""
         attributes = {"name": network.name, "type": network.driver}
         self.events.publish("network", action, network.id, attributes)
 
@@ -261,6 +272,7 @@ def describe_network(network: LocalNetwork, containers: dict[str, NetworkContain
 
 
 def _describe_container(name: str, endpoint: SandboxEndpoint) -> NetworkContainer:
+    """Describe an endpoint for `network inspect`, with its addresses in CIDR form or ""."""
     return NetworkContainer(
         Name=name,
         EndpointID=endpoint.id,
@@ -271,7 +283,11 @@ def _describe_container(name: str, endpoint: SandboxEndpoint) -> NetworkContaine
 
 
 def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSpec:
-    """Convert a create request to a network spec; `defaults` are driver options."""
+    """Convert a create request to a network spec; `defaults` are driver options.
+
+    They don't apply with `ConfigFrom`. By default the driver is bridge, with IPv4 and no IPv6.
+    Raises Denied for a scope other than local.
+    """
     if request.Scope not in {"", "local"}:  # in a swarm, the swarm handles scope "swarm"
         raise Denied(f'cannot create a network of scope "{request.Scope}" on a single node')
     ipam = request.IPAM or IPAMView()
@@ -314,6 +330,10 @@ def _resolve_flag(options: dict[str, str], option: str, requested: bool | None) 
 
 
 def _matches(network: LocalNetwork, filters: Filters) -> bool:
+    """Return whether the network passes all list filters except `dangling`.
+
+    `name` and `id` are patterns. Raises InvalidFilter for a `type` other than builtin or custom.
+    """
     for value in set(filters.get("type")) - {"builtin", "custom"}:
         raise InvalidFilter("type", value)
     return (

@@ -60,6 +60,7 @@ async def describe_files(
 
 
 def _list_stale(container: Container) -> list[str]:
+    """Return the targets of a running container's stale read-only bind mounts; skip errors."""
     targets = []
     for mount in container.mounts:
         if container.state.pid and mount.type == "bind" and not mount.rw:
@@ -70,7 +71,10 @@ def _list_stale(container: Container) -> list[str]:
 
 
 def _is_stale(pid: int, mount: MountPoint) -> bool:
-    """Return whether a mounted file was replaced on the host by one with other content."""
+    """Return whether a mounted file was replaced on the host by one with other content.
+
+    False unless both are regular files on the same device. Raises OSError.
+    """
     descriptor = open_beneath(Path(f"/proc/{pid}/root"), mount.destination, os.O_PATH)
     try:
         mounted = os.fstat(descriptor)

@@ -19,7 +19,11 @@ class PrunePreview(Collaborator, kw_only=True):
     async def list_names(
         self, kinds: Collection[str], filters: Filters, *, all_images: bool
     ) -> dict[str, list[str]]:
-        """Return the names by kind; containers are treated as pruned first."""
+        """Return the names that a prune would remove, by kind; containers count as pruned first.
+
+        The kinds are "containers", "networks", "volumes" and "images"; others are ignored. Without
+        `all_images`, only dangling images are listed.
+        """
         names: dict[str, list[str]] = {}
         removed_ids: set[str] = set()
         if "containers" in kinds:

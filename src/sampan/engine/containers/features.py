@@ -43,7 +43,10 @@ class ContainerFeature(ContainerOperation):
         *,
         is_restored: bool,
     ) -> tuple[Container, list[str]]:
-        """Check a planned container; return its record, and the updated warnings."""
+        """Check a planned container; return its record, and the updated warnings.
+
+        By default, return both unchanged.
+        """
         return container, warnings
 
     async def check_template(self, request: CreateRequest) -> None:

@@ -49,7 +49,10 @@ HIDDEN_BY_UPDATE    = ContainerKind("hidden half",      False, True,  False, Fal
 def choose_kind(
     labels: Mapping[str, str], *, auto_remove: bool = False, is_hidden: bool = False
 ) -> ContainerKind:
-    """Return the kind of a container, given the labels that its creator set."""
+    """Return the kind of a container, given the labels that its creator set.
+
+    The first match wins: hidden, restore test, swarm task, job run, one-off, auto-remove, ordinary.
+    """
     if is_hidden:
         return HIDDEN_BY_UPDATE
     if BACKUP_RESTORE_TEST in labels:

@@ -95,6 +95,7 @@ class LiveContainers:
         return identifier in self._attached
 
     def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
+        """Return a future that completes when the container's removal succeeds or fails."""
         return _add_waiter(self._removals, identifier)
 
     def notify_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
@@ -123,6 +124,7 @@ def _add_waiter(waiters: _Waiters, identifier: ContainerId) -> asyncio.Future[Wa
 
 
 def _resolve_waiters(waiters: _Waiters, identifier: ContainerId, outcome: WaitOutcome) -> None:
+    """Give the outcome to each of the container's waiters that is not done yet."""
     for future in waiters.get(identifier, ()):
         if not future.done():
             future.set_result(outcome)

@@ -84,14 +84,20 @@ class ContainerPaths(Struct, frozen=True):
         return _join(self.rootfs_mounts, identifier)
 
     def cgroup(self, identifier: ContainerId, parent: str = "") -> str:
-        """Return the cgroup for the next start; a running task may have another."""
+        """Return the cgroup for the next start; a running task may have another.
+
+        Without a `parent`, it is in systemd's default slice, or else `<cgroup_parent>/docker/<id>`.
+        """
         if self.by_systemd and not parent:
             parent = scopes.DEFAULT_SLICE
         # Netdata and other tools recognize containers by `docker/ID` in the path.
         return self.step_cgroup(identifier, parent or f"{self.cgroup_parent}/docker")
 
     def step_cgroup(self, name: str, parent: str) -> str:
-        """Return the cgroup of a build step: a scope only if `parent` is a slice."""
+        """Return the cgroup of a build step, below `parent` or else `cgroup_parent`.
+
+        It is a systemd scope only if `by_systemd` is set and `parent` is a slice.
+        """
         if self.by_systemd and scopes.is_slice(parent):
             return scopes.make_scope_path(parent, name)
         return join_group(parent or self.cgroup_parent, name)

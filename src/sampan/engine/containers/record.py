@@ -243,7 +243,7 @@ class Container(Struct, frozen=True):
 
     @property
     def explicit_labels(self) -> Mapping[str, str]:
-        """The labels as the container's creator wrote them, without those of its image."""
+        """The labels that the creator wrote, without the image's; all labels in older records."""
         if self.asked_labels is None:
             return self.labels
         return {name: self.labels[name] for name in self.asked_labels}
@@ -273,7 +273,7 @@ class Container(Struct, frozen=True):
 
     @property
     def history_key(self) -> str:
-        """The key of the container's history of updates, which no `rename` changes."""
+        """The key of its update history, which survives `rename`: project, lineage or `/ID`."""
         return self.project or self.lineage or f"/{self.id}"
 
     @property
@@ -293,6 +293,7 @@ def make_event_attributes(container: Container, **extra: str) -> dict[str, str]:
 
 
 def encode(container: Container) -> bytes:
+    """Return the record's stored form: JSON, with paths and IP addresses as strings."""
     return msgspec.json.encode(container, enc_hook=str)
 
 
@@ -329,7 +330,7 @@ def _get_cached_list(paths: tuple[str, ...]) -> list[str]:
 
 
 def _decode_hook(kind: type, value: Any) -> Any:
-    """Decode a string to a path or an IP address, as the JSON decoder's hook."""
+    """Decode a string to a path or an IP address; raise NotImplementedError for other types."""
     if issubclass(kind, Path | ipaddress.IPv4Address | ipaddress.IPv6Address):
         return kind(value)
     raise NotImplementedError(f"{kind} in a container document")
@@ -352,9 +353,9 @@ def mark_started(
     by_user: bool,
     mounted_files: tuple[str, ...] = (),
 ) -> Container:
-    """Return the record of a container that has just started.
+    """Return the record of a container that has just started; only `finished_ns` carries over.
 
-    A stop that was requested while a policy restarted the container stays requested.
+    Unless `by_user`, a stop that was requested while a policy restarted it also stays requested.
     """
     previous = container.state
     state = RunState(
@@ -377,7 +378,7 @@ def mark_started(
 
 
 def mark_start_failed(container: Container, *, error: str, exit_code: int) -> Container:
-    """Record a failed start: the status remains created or exited, and restarting stops."""
+    """Record a failed start as created or exited, without restart, health, endpoints or ports."""
     state = replace(
         container.state,
         pid=0,
@@ -393,7 +394,10 @@ def mark_start_failed(container: Container, *, error: str, exit_code: int) -> Co
 def mark_exited(
     container: Container, *, exit_code: int, now_ns: int, oom_killed: bool, restarting: bool
 ) -> Container:
-    """Record the end of a run; `restarting` is ignored if a user has requested a stop."""
+    """Record the end of a run: no endpoints, ports or sandbox; health, if any, is unhealthy.
+
+    `restarting` increments the restart count, but is ignored if a user has requested a stop.
+    """
     previous = container.state
     restarting = restarting and not previous.manually_stopped
     state = replace(
@@ -433,7 +437,7 @@ def mark_stop_requested(container: Container) -> Container:
 
 
 def mark_start_requested(container: Container) -> Container:
-    """Mark the container as started by a user, and reset its count of restarts."""
+    """Clear the stop request, the restarting flag and the restart count, for a user's start."""
     state = replace(container.state, manually_stopped=False, restarting=False)
     return replace(container, state=state, restart_count=0)
 
@@ -451,6 +455,7 @@ def mark_removing(container: Container) -> Container:
 
 
 def mark_dead(container: Container) -> Container:
+    """Return a copy of the record that is dead, and no longer marked as removing."""
     return replace(container, state=replace(container.state, removing=False, dead=True))
 
 
@@ -466,10 +471,12 @@ def set_name(container: Container, name: str) -> Container:
 
 
 def with_network(container: Container, name: str, attachment: NetworkMembership) -> Container:
+    """Return a copy of the record with the membership in network `name` added or replaced."""
     return replace(container, networks={**container.networks, name: attachment})
 
 
 def without_network(container: Container, name: str) -> Container:
+    """Return a copy of the record without the network `name`, which may be absent."""
     remaining = {key: value for key, value in container.networks.items() if key != name}
     return replace(container, networks=remaining)
 

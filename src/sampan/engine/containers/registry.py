@@ -86,7 +86,10 @@ class ContainerRegistry:
         self._write_locks = KeyedLocks()
 
     async def load(self) -> None:
-        """Load all records from the database. Raises Unsupported for a newer record format."""
+        """Load all records from the database, and fill `restarting_at_load`.
+
+        Raises Unsupported for a newer record format.
+        """
         for _, body in await self._workers.run(self._documents.list_all):
             container = record.decode(body)
             self._records[container.id] = container
@@ -97,7 +100,7 @@ class ContainerRegistry:
     # --- lookup -----------------------------------------------------------------------------------
 
     def get(self, name_or_id: str) -> Container:
-        """Return a container by id, name or unique id prefix. Raises NoSuchContainer."""
+        """Return a container as `find` does. Raises NoSuchContainer, AmbiguousId."""
         container = self.find(name_or_id)
         if container is None:
             raise NoSuchContainer(name_or_id)
@@ -208,7 +211,10 @@ class ContainerRegistry:
             self._image_users = None
 
     async def update_in_memory(self, identifier: ContainerId, change: RecordChange) -> Container:
-        """Apply `change` in memory only; the next `update` saves it."""
+        """Apply `change` in memory only, and return the record; the next `update` saves it.
+
+        Raises NoSuchContainer.
+        """
         async with self._lock_record(identifier) as current:
             changed = change(current)
             self._replace(current, changed)
@@ -266,14 +272,17 @@ class ContainerRegistry:
     # --- names ------------------------------------------------------------------------------------
 
     def reserve(self, name: str, identifier: ContainerId) -> None:
-        """Reserve a name for a container. Raises ContainerNameTaken."""
+        """Reserve a name for a container.
+
+        Raises ContainerNameTaken if another container holds it.
+        """
         holder = self._names.get(name)
         if holder is not None and holder != identifier:
             raise ContainerNameTaken(name, holder)
         self._names[name] = identifier
 
     def release(self, name: str) -> None:
-        """Free a name."""
+        """Free a name, whichever container holds it; do nothing if it is free."""
         self._names.pop(name, None)
 
     def list_claimed_snapshots(self) -> "set[str]":
@@ -289,6 +298,7 @@ class ContainerRegistry:
         return chains.union(self._names.values())
 
     def is_taken(self, name: str) -> bool:
+        """Return whether a container has this exact name, or has reserved it."""
         return name in self._names
 
     @contextmanager
@@ -313,7 +323,7 @@ class ContainerRegistry:
     # --- queries for other components -------------------------------------------------------------
 
     def map_volume_users(self) -> VolumeUsers:
-        """Map each volume's name to the containers that mount it, running or not."""
+        """Map each volume's name to the ids of the containers that mount it, running or not."""
         users: dict[str, list[str]] = {}
         for container in filter(_get_mounts, self._records.values()):
             names = {mount.name for mount in container.mounts if mount.type == "volume"}
@@ -351,7 +361,10 @@ class ContainerRegistry:
         return [container for container in self._records.values() if container.links]
 
     def list_image_users(self, image_id: str) -> Containers:
-        """Return the containers that use or mount the image, including those being created."""
+        """Return the containers that use or mount the image, oldest first.
+
+        Containers being created from the image are included.
+        """
         user_ids = self._map_image_users().get(image_id, ())
         users = {
             pending.id: pending
@@ -366,6 +379,7 @@ class ContainerRegistry:
         return set(self._map_image_users())
 
     def _map_image_users(self) -> dict[str, set[ContainerId]]:
+        """Return the cached map from image id to the ids of containers that use or mount it."""
         if self._image_users is None:
             self._image_users = {}
             for container in self._records.values():

@@ -29,7 +29,8 @@ class Symptom(Struct, frozen=True):
 def find_symptom(state: RunState, running_kind: SymptomKind) -> Symptom | None:
     """Return the symptom that a container's state shows; `running_kind` if it is running.
 
-    Returns None if it is paused, exited successfully, was stopped by a user or was OOM-killed.
+    A stopped container has START_FAILED if an error is recorded, else EXITED. Returns None if it is
+    paused, exited successfully, was stopped by a user or was OOM-killed.
     """
     if state.pid:
         return None if state.paused else Symptom(running_kind)

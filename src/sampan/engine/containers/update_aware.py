@@ -61,7 +61,9 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
     async def stop(self, name_or_id: str, timeout_s: int | None, signal_name: str | None) -> None:
         """Stop the container and its counterpart, and cancel its deploy or update.
 
-        During an update, waits until one of the two containers has been removed.
+        During an update, waits until one of the two containers has been removed. Otherwise raises
+        NotModified if the container is not running, but still marks an exited one as manually
+        stopped.
         """
 
         async def stop_member(member: Container) -> None:
@@ -82,7 +84,12 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
         )
 
     async def kill(self, name_or_id: str, signal_name: str) -> None:
-        """Signal the container and its counterpart; a terminating signal cancels the update."""
+        """Signal the container and its counterpart; a stop signal cancels its deploy or update.
+
+        During an update, SIGKILL acts as `stop` with no grace period, and signals that don't stop
+        go only to the serving containers. Outside an update, raises CannotKill if the container is
+        not running.
+        """
         if is_stop_signal(self.registry.get(name_or_id), parse_signal(signal_name or "KILL")):
             await self._notify_stop_request(name_or_id)
         if len(group := self._list_group(name_or_id)) == 1:
@@ -104,7 +111,8 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
     async def prepare_removal(self, name_or_id: str, *, force: bool) -> bool:
         """Revert the stop-first update of a container that is to be removed, including its data.
 
-        Returns True if that already removed the container, as the update's hidden new container.
+        Also cancels its deploy. Does nothing if it is missing, or running without `force`. Returns
+        True if the revert already removed the container, as the update's hidden new container.
         """
         container = self.registry.find(name_or_id)
         if container is None or (container.state.running and not force):
@@ -130,7 +138,10 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
             await self.pauser.pause(member.id)
 
     async def unpause(self, name_or_id: str) -> None:
-        """Unpause the container, and its hidden counterpart if that is paused."""
+        """Unpause whichever of the container and its counterpart is paused.
+
+        Raises Conflict if neither is.
+        """
         paused: list[str] = [
             member.id for member in self._list_group(name_or_id) if member.state.paused
         ]
@@ -215,7 +226,10 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
         return self._list_group(name)
 
     async def _list_serving(self, name_or_id: str) -> UpdateGroup:
-        """Return the update's containers that run and are not stopping, once there is one."""
+        """Return the update's containers that run and are not stopping, once there is one.
+
+        Outside an update, return the container in any state.
+        """
         group = await self._wait_for_group(
             name_or_id, lambda current: len(current) == 1 or any(map(_is_serving, current))
         )
@@ -229,10 +243,12 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
 
 
 def _mark_stopped_if_exited(container: Container) -> Container:
+    """Return the record marked as manually stopped, or unchanged if the container is running."""
     return container if container.state.running else mark_stop_requested(container)
 
 
 def _mark_update_cancelled(member: Container) -> Container:
+    """Return the record with `called_off` set; unchanged if no update hides the container."""
     return replace(
         member, succession=member.succession and replace(member.succession, called_off=True)
     )
@@ -253,6 +269,7 @@ def _will_stay_stopped(member: Container) -> bool:
 
 
 def _is_serving(member: Container) -> bool:
+    """Return whether the container has a process and no stop request."""
     return bool(member.state.pid) and not member.state.manually_stopped
 
 

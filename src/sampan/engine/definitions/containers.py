@@ -80,7 +80,11 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         return container.display_name if container else reference
 
     def _export_host(self, container: Container) -> HostSettings:
-        """Return the current host config, with names for IDs and without this engine's defaults."""
+        """Return the current host config, with names for IDs and without this engine's defaults.
+
+        Those defaults are runtime, cgroup parent, and masked and read-only paths. Links are the
+        current ones, and a removed namespace owner is given by its last known name.
+        """
         host = map_container_references(container.host, self._resolve_name)
         defaults = self.creator.defaults
         share = container.share
@@ -145,7 +149,8 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
     async def correct_labels(self) -> None:
         """Stop treating image labels as user labels in earlier versions' records.
 
-        Call at startup. Updates the records in the registry without saving them.
+        Also drops a stored request unless the user's labels enable updates. Call at startup.
+        Updates the records in the registry without saving them.
         """
         for container in self.registry.list_all():
             if container.own_config is None:
@@ -164,6 +169,7 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
 
 
 def describe_mount(point: MountPoint) -> ResolvedMount:
+    """Return a mount as definitions store it; a replaced Docker socket has the requested path."""
     return ResolvedMount(
         Type=point.type,
         Source=point.asked_source or point.source,
@@ -184,8 +190,9 @@ async def plan_from_definition(
 ) -> PlannedContainer:
     """Plan the container of a definition, for `Creator.create_all`. Raises as `Creator.plan` does.
 
-    If a container whose volumes it shares is gone, the new container gets the mounts that it had
-    inherited from it. Anonymous volumes keep their names.
+    The container uses `ImageId` under the original image name, keeps its generated host name and
+    the names of its anonymous volumes, and gets the injected files. If a container whose volumes it
+    shares is gone, it gets the mounts that it had inherited from that container.
     """
     request = definition.Request
     name = definition.Name

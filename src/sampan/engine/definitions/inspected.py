@@ -53,7 +53,12 @@ def define_container(
     names: Mapping[str, str],
     default_runtime: str = "",
 ) -> ContainerDefinition:
-    """Return a container's definition; `names` has the names of containers and networks by id."""
+    """Return a container's definition; `names` has the names of containers and networks by id.
+
+    Omits the image's settings, the default runtime, nonempty masked and read-only paths, MAC
+    addresses of endpoints and the short-id alias. In `container:` network mode, also omits the
+    domain name and ports.
+    """
     host = map_container_references(container.HostConfig, lambda text: names.get(text, text))
     links = [text.removeprefix("/").partition(":") for text in host.Links or ()]
     host = replace(
@@ -99,7 +104,11 @@ def define_container(
 def split_hostname(
     config: ContainerConfig, identifier: str, host: HostSettings
 ) -> tuple[ContainerConfig, str]:
-    """Return the config without a generated hostname, and that hostname if it must be kept."""
+    """Return the config without a generated hostname, and that hostname if it must be kept.
+
+    Only the container's short id is kept. The hostname of `container:` network mode or host UTS
+    mode is dropped. Otherwise return the config unchanged, and "".
+    """
     if host.NetworkMode.startswith("container:") or host.UTSMode == "host":
         return replace(config, Hostname=""), ""
     if config.Hostname == shorten_id(identifier):
@@ -134,7 +143,10 @@ def define_volume(volume: VolumeView) -> VolumeCreate:
 
 
 def define_network(network: NetworkView) -> NetworkCreate:
-    """Return the create request for a network with the same subnets."""
+    """Return the create request for a network with the same settings and subnets.
+
+    A network with `ConfigFrom` gets only that, its name and its driver.
+    """
     if network.ConfigFrom.Network:  # all other settings come from that network
         return NetworkCreate(
             Name=network.Name, Driver=network.Driver, ConfigFrom=network.ConfigFrom

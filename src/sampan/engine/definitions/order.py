@@ -17,8 +17,8 @@ def sort_for_create(containers: Definitions) -> list[ContainerDefinition]:
 def sort_for_start(containers: Definitions) -> list[ContainerDefinition]:
     """Sort containers by their last start time, each after its dependencies.
 
-    Containers with static IPv4 addresses come first, so that no other container takes such an
-    address.
+    Dependencies are references to other containers, and Compose's `depends_on`. Containers with
+    static IPv4 addresses come first, so that no other container takes such an address.
     """
 
     def rank(definition: ContainerDefinition) -> tuple[bool, int]:
@@ -40,6 +40,7 @@ def sort_for_start(containers: Definitions) -> list[ContainerDefinition]:
 
 
 def _list_references(definition: ContainerDefinition) -> list[str]:
+    """Return the containers named in `container:` modes, `VolumesFrom` and `Links`."""
     host = definition.Request.HostConfig
     modes = (host.NetworkMode, host.IpcMode, host.PidMode)
     references = [mode.partition(":")[2] for mode in modes if mode.startswith("container:")]
@@ -51,7 +52,10 @@ def _list_references(definition: ContainerDefinition) -> list[str]:
 def _sort_topologically(
     containers: Definitions, list_dependencies: Callable[[ContainerDefinition], Iterable[str]]
 ) -> list[ContainerDefinition]:
-    """Sort containers after their dependencies, tolerating cycles."""
+    """Sort containers after their dependencies, tolerating cycles; otherwise keep the order.
+
+    A dependency is a container name or a service key; unknown ones are ignored.
+    """
     by_key: dict[str, list[ContainerDefinition]] = {}
     for container in containers:
         for key in {

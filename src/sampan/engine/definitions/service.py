@@ -44,7 +44,11 @@ class DefinitionService(Collaborator, kw_only=True):
     updates: UpdateState
 
     async def export(self, names: Collection[str] = ()) -> EngineDefinitions:
-        """Return all definitions, or only those of the named containers that exist."""
+        """Return all definitions, or only those of the named containers that exist.
+
+        With `names`, the result has containers only. It never has containers that backups omit,
+        predefined or swarm networks, or jobs that are being removed.
+        """
         selected = [
             container
             for container in self.containers.list_persistent()
@@ -107,7 +111,10 @@ class DefinitionService(Collaborator, kw_only=True):
         return warnings
 
     def _read_logins(self) -> tuple[dict[str, object], RegistryAuths]:
-        """Return the content of config.json and its logins. Blocks. Raises InvalidArgument."""
+        """Return the content of config.json and its logins; both empty if it is missing or blank.
+
+        Blocks. Raises InvalidArgument if the file is unreadable or malformed.
+        """
         try:
             text = decode_text(self.logins.read_bytes()).strip() or "{}"
             config = msgspec.json.decode(text, type=dict[str, object])

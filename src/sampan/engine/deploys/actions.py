@@ -121,6 +121,7 @@ class StepActions(ContainerOperation, kw_only=True):
     def _list_current(
         self, run: ChangeRun, step: DeployStep, actions: Iterable[TargetAction]
     ) -> list[Container]:
+        """Return the current containers of the step's service that have one of the `actions`."""
         return list(
             map(
                 self.containers.get_current,
@@ -152,7 +153,7 @@ class StepActions(ContainerOperation, kw_only=True):
         )
 
     async def _restore_data(self, run: ChangeRun, step: DeployStep) -> None:
-        """Save the start times of the old containers in the progress, then restore the data."""
+        """Wait for earlier updates, save the old containers' start times, then restore the data."""
         assert run.intent.data is not None
         for member in run.target.containers:
             await self.containers.await_earlier_update(member)
@@ -163,7 +164,10 @@ class StepActions(ContainerOperation, kw_only=True):
         await self.data.roll_back(run.intent.key, request, is_retry=run.is_repeated(step))
 
     def _has_run_on_data(self, run: ChangeRun, old: Container) -> bool:
-        """Return whether a container has started since the change restored its data."""
+        """Return whether a container has started since the change restored its data.
+
+        A stopped container with a restart count was only crash-looping, and doesn't count.
+        """
         started_ns = run.progress.data_starts_ns.get(old.id, old.state.started_ns)
         was_looping = old.restart_count and not old.state.running  # until the restore stopped it
         return old.state.started_ns != started_ns and not was_looping
@@ -171,7 +175,10 @@ class StepActions(ContainerOperation, kw_only=True):
     # --- creating and removing --------------------------------------------------------------------
 
     async def _remove(self, run: ChangeRun, step: DeployStep) -> None:
-        """Stop and remove the conflicting containers or the orphans, depending on the step."""
+        """Concurrently stop and remove the step's containers: the conflicting ones or the orphans.
+
+        Reports progress, skips missing containers, and uses the trash as the change's client would.
+        """
         services = {service.Name: service for service in run.target.Services}
 
         async def remove(container: Container) -> None:
@@ -188,11 +195,13 @@ class StepActions(ContainerOperation, kw_only=True):
         await gather_all(*map(remove, filter(None, map(self.registry.find, ids))))
 
     async def _stop(self, run: ChangeRun, step: DeployStep) -> None:
+        """Stop each `SUSPEND` container of the service, with its hooks, and report progress."""
         for container in self._list_current(run, step, [TargetAction.SUSPEND]):
             with run.reporting(container.name, "Stopping", "Stopped"):
                 await self.containers.stop(run, container, run.get_service(step.service))
 
     async def _create(self, run: ChangeRun, step: DeployStep) -> None:
+        """Concurrently create or recreate the service's containers, without starting them."""
         service = run.get_service(step.service)
         members = service.list_containers_with(TargetAction.CREATE, TargetAction.RECREATE)
         await gather_all(*(self._create_replica(run, service, member) for member in members))
@@ -200,7 +209,12 @@ class StepActions(ContainerOperation, kw_only=True):
     async def _create_replica(
         self, run: ChangeRun, service: TargetService, member: TargetContainer
     ) -> None:
-        """Create or recreate one container and copy its files into it, without starting it."""
+        """Create or recreate one container and copy its files into it, without starting it.
+
+        Waits for an earlier update, reports progress, and raises if the change is cancelled. A
+        resumed change reuses an existing container. A rolled-back migration gets a warning that it
+        was not run.
+        """
         containers = self.containers
         template = get_template(member)
         await containers.await_earlier_update(member)
@@ -281,7 +295,11 @@ class StepActions(ContainerOperation, kw_only=True):
                     await self.conditions.await_dependency(run, service.Name, dependency)
 
     async def _run_pre_start(self, run: ChangeRun, step: DeployStep) -> None:
-        """Run each hook in a container. A failed hook's container remains for inspection."""
+        """Run each pending `pre_start` hook in its own container, and save the progress.
+
+        A successful hook's container is removed; a failed hook's remains for inspection. Raises
+        Conflict or ResultUnknown.
+        """
         for index, hook in enumerate(run.get_service(step.service).Hooks.PreStart):
             progress_key = f"{step.id} {index}"
             title = f"{step.service} pre_start[{index}] hook"
@@ -297,7 +315,7 @@ class StepActions(ContainerOperation, kw_only=True):
                 await self.containers.remove(finished, volumes=True)
 
     async def _start_hook(self, run: ChangeRun, hook: TargetContainer, progress_key: str) -> None:
-        """Remove any leftover hook container, then create and start a new one."""
+        """Remove any leftover hook container, create a new one, save the attempt, and start it."""
         run.check_not_cancelled()
         leftover = self.registry.find(hook.Name)
         if (
@@ -318,7 +336,8 @@ class StepActions(ContainerOperation, kw_only=True):
     async def _await_hook(self, hook: TargetContainer, title: str) -> None:
         """Wait for a hook to exit.
 
-        Raises Conflict if it failed, and ResultUnknown if it never started.
+        Raises Conflict, with its last log lines, if it failed, and ResultUnknown if it never
+        started.
         """
         await wait_until(lambda: not self.registry.get(hook.Name).state.running)
         container = self.registry.get(hook.Name)
@@ -333,9 +352,10 @@ class StepActions(ContainerOperation, kw_only=True):
         return container.state.started_ns != run.intent.starts_ns.get(container.id, 0)
 
     async def _start(self, run: ChangeRun, step: DeployStep) -> None:
-        """Start the service's containers; a repeated step skips those that have started.
+        """Start the service's containers concurrently, and report progress.
 
-        Raises ResultUnknown if a repeated step would start a migration.
+        A repeated step skips those that have started. Raises if the change is cancelled, and
+        ResultUnknown if a repeated step would start a migration.
         """
         is_migration = run.get_service(step.service).IsMigration
 
@@ -379,7 +399,10 @@ class StepActions(ContainerOperation, kw_only=True):
         await wait_until(lambda: not any(member.Id in self.registry for member in replaced))
 
     async def _check(self, run: ChangeRun, step: DeployStep) -> None:
-        """Run the readiness check of each started container, and report its progress."""
+        """Run the readiness checks of the started containers concurrently, and report progress.
+
+        A container that needed no wait reports nothing. A failed check is reported and raised.
+        """
 
         async def check(container: Container) -> None:
             lines: list[str] = []

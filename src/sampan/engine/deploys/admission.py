@@ -110,9 +110,9 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
     # --- the new containers -----------------------------------------------------------------------
 
     async def _pin_images(self, request: DeployRequest, warnings: list[str]) -> DeployTarget:
-        """Validate every new container and pin its image ID, since tags can move during a change.
+        """Return the target with every new container and `pre_start` hook validated and pinned.
 
-        Appends to `warnings`.
+        Image IDs are pinned because tags can move during a change. Appends to `warnings`.
         """
         services = []
         for service in request.Target.Services:
@@ -133,7 +133,9 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
     ) -> TargetContainer:
         """Validate a new container and return it with its image ID pinned.
 
-        Appends to `warnings`. Raises InvalidArgument if the member has no template.
+        Rollbacks and automatic updates keep the template's ID. A rolling replacement also has its
+        mount sources and devices checked; for others of a deploy, the plan's warnings are appended
+        to `warnings`. Raises InvalidArgument if the member has no template.
         """
         if (template := member.Template) is None:
             raise InvalidArgument(f"the target has no template for the new container {member.Name}")
@@ -157,7 +159,10 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         return replace(member, Template=replace(template, Config=config, ImageId=new.image_id))
 
     def _drop_future_references(self, config: CreateRequest, target: DeployTarget) -> CreateRequest:
-        """Return a request that can be checked before the containers that it refers to exist."""
+        """Return a request that can be checked before the containers that it refers to exist.
+
+        If it refers to one, all namespace modes, `VolumesFrom`, links and endpoints are cleared.
+        """
         host = config.HostConfig
         names = list_shared(host) | {link.partition(":")[0] for link in host.Links or ()}
         if names.isdisjoint(member.Name for member in target.containers if not member.Id):
@@ -166,7 +171,10 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         return replace(config, HostConfig=host, NetworkingConfig=NetworkingRequest())
 
     async def _list_stop_first(self, target: DeployTarget) -> list[str]:
-        """Return the services whose old containers must stop before the new ones start."""
+        """Return, sorted, the services whose old containers must stop before the new ones start.
+
+        These are the owners of units, and those whose first replacement is planned as stop-first.
+        """
         services = set(map_units(target).values())
         for service in target.Services:
             for member in service.list_containers_with(TargetAction.REPLACE)[:1]:
@@ -179,7 +187,12 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         return sorted(services)
 
     async def _list_conflicts(self, target: DeployTarget) -> list[str]:
-        """Return the containers to remove first: those that a new container could collide with."""
+        """Return the IDs of the containers to remove first, to avoid collisions with new ones.
+
+        Of the target's removals, these are surplus replicas, holders of a needed name, users of
+        another container's namespaces or volumes, and those that have data or a kind of exclusive
+        resource in common with a starting container.
+        """
         removed = list(filter(None, map(self.registry.find, target.Removals)))
         starting = []
         for member in target.containers if removed else ():
@@ -255,7 +268,10 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
     async def _list_previous_jobs(
         self, key: str, target: DeployTarget, images: dict[str, str]
     ) -> list[JobVersion]:
-        """Return the previous versions of the jobs whose definition or image changes."""
+        """Return the previous versions of the jobs whose definition or image changes.
+
+        A new job has only a name. `images` has the recorded image IDs, by job name.
+        """
         jobs = self.journal.jobs
         current = await jobs.load_current(key) if target.Jobs else {}
         changed = []
@@ -269,7 +285,10 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
 
 
 def _list_exclusive_resources(container: Container) -> set[str]:
-    """Return the kinds of resources that a container holds and may be unable to share."""
+    """Return which of "host ports", "devices", "domains" and "fixed addresses" a container has.
+
+    Host network mode counts as host ports.
+    """
     host = container.host
     resources = {
         "host ports": host.PortBindings or host.NetworkMode == HOST,

@@ -36,7 +36,12 @@ class MigrationExited(ConditionFailed):
 
 
 def is_met(container: Container, condition: str) -> bool:
-    """Return whether a condition holds. Raises ConditionFailed if it never can."""
+    """Return whether a `depends_on` or `up --wait` condition holds.
+
+    Raises MigrationExited if a container that must complete has failed. For other conditions,
+    raises ConditionFailed if it is stopped or unhealthy, or has no health check for
+    `service_healthy`.
+    """
     state = container.state
     name = container.display_name
     if condition == COMPLETED_CONDITION:
@@ -61,10 +66,11 @@ class ChangeConditions(ContainerOperation, kw_only=True):
     async def await_dependency(
         self, run: ChangeRun, service: str, dependency: TargetDependency
     ) -> None:
-        """Wait for one entry of `depends_on`.
+        """Wait until each replica of a `depends_on` entry is healthy or completed, as it requires.
 
-        Raises Conflict if a required dependency is missing or fails; an optional dependency only
-        causes a warning. Raises Unavailable after the wait timeout.
+        Other conditions return at once. Raises Conflict if a required dependency is missing or
+        fails; an optional dependency only causes a warning. Raises Unavailable after the wait
+        timeout.
         """
         if dependency.Condition not in {HEALTHY, COMPLETED_CONDITION}:
             return
@@ -87,7 +93,8 @@ class ChangeConditions(ContainerOperation, kw_only=True):
     async def await_condition(self, run: ChangeRun, container: Container, condition: str) -> None:
         """Wait until the container meets the condition, and report the progress.
 
-        Raises ConditionFailed with the last log lines, and Unavailable after the timeout.
+        Raises ConditionFailed with the last log lines and a diagnosis, and Unavailable after the
+        timeout.
         """
         done_status = "Exited" if condition == COMPLETED_CONDITION else "Healthy"
         with run.reporting(container.display_name, "Waiting", done_status):

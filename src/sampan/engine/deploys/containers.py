@@ -30,6 +30,7 @@ _MAX_HOOK_OUTPUT_BYTES = 16 << 10
 
 
 async def wait_until(condition: Callable[[], object]) -> None:
+    """Poll until `condition` is true, without a timeout."""
     while not condition():  # noqa: ASYNC110 - hidden containers publish no events
         await asyncio.sleep(POLL_INTERVAL_S)
 
@@ -54,7 +55,11 @@ class ChangeContainers(ContainerOperation, kw_only=True):
         return self.find_old(member) or self.registry.get(member.Name)
 
     def get_installed(self, member: TargetContainer) -> Container:
-        """Return the member's new container. Raises Conflict if another client has replaced it."""
+        """Return the member's new container, by name.
+
+        Raises NoSuchContainer, and Conflict if its image or config hash is not the template's:
+        another client has replaced it.
+        """
         container = self.registry.get(member.Name)
         template = get_template(member)
         expected_hash = (template.Config.Labels or {}).get(CONFIG_HASH_LABEL)
@@ -130,6 +135,7 @@ class ChangeContainers(ContainerOperation, kw_only=True):
         return self.registry.get(created.id)
 
     async def copy_files(self, container: Container, template: ContainerTemplate) -> None:
+        """Extract the template's archives into the container at `/`, as `docker cp` does."""
         for archive in template.Archives:
             content = _stream(archive.Content)
             await self.archives.put(
@@ -161,7 +167,10 @@ class ChangeContainers(ContainerOperation, kw_only=True):
     async def run_hooks(
         self, service: TargetService, container: Container, hooks: Sequence[ExecCreate]
     ) -> None:
-        """Run commands in a container. Raises Conflict with the output of the first that fails."""
+        """Run commands in a container, one after the other.
+
+        Raises Conflict for the first that fails, with the last 16 KiB of its output.
+        """
         for hook in hooks:
             request = replace(hook, AttachStdout=True, AttachStderr=True)
             exec_id = await self.execs.create(container.id, request)

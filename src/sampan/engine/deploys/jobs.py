@@ -25,6 +25,7 @@ from sampan.wire.projects.replacement import JobVersion
 
 
 def read_image(job: JobVersion) -> str:
+    """Return the image name or ID in the job's container spec."""
     return codec.decode(decode(JobSpec, job.Spec).container_spec, CreateRequest).Image
 
 
@@ -63,7 +64,7 @@ class ChangeJobs(Collaborator, kw_only=True):
             return ""
 
     async def switch(self, run: ChangeRun) -> None:
-        """Create, replace and remove jobs to match the target, and publish an event for each.
+        """Create, replace and remove jobs to match the target, and report each to the run.
 
         Idempotent. Raises AlreadyExists if a job outside the project has the same name.
         """

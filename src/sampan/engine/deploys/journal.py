@@ -42,7 +42,10 @@ class ChangeJournal(ContainerOperation, kw_only=True):
     _write_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def list_members(self, key: str) -> list[Container]:
-        """Return the replicas of a project's services, or the one container without a project."""
+        """Return the replicas of a project's services, or the one container without a project.
+
+        Hook containers, and kinds that are never updated (one-offs, job runs), are excluded.
+        """
         return [
             container
             for container in self.registry.list()
@@ -53,6 +56,7 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         ]
 
     def find_entry(self, key: str, identifier: str) -> ProjectChange | None:
+        """Return the entry of the history `key` whose `Id` is `identifier`, or None."""
         entries = self.histories.list_entries(key)
         return next((entry for entry in entries if entry.Id == identifier), None)
 
@@ -80,6 +84,10 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         await self._write(run, {})
 
     async def _write(self, run: ChangeRun, bodies: dict[str, bytes]) -> None:
+        """Store `bodies` and the run's progress in one write, unless the run is over.
+
+        The progress is added to `bodies`.
+        """
         await pass_point(StoppingPoint.CHANGE_SAVING)
         async with self._write_lock:
             if not run.is_over:  # else the documents are gone, or belong to the next change
@@ -124,7 +132,8 @@ class ChangeJournal(ContainerOperation, kw_only=True):
     async def record_result(self, run: ChangeRun) -> None:
         """Write the result to the change's history entry; on a full disk, only in memory.
 
-        A complete change also marks the earlier failures that it covers as settled. Idempotent.
+        A complete change also marks the earlier failures that it covers as settled. Afterwards, the
+        history is pruned if it is orphaned. Idempotent.
         """
         intent = run.intent
         has_jobs = intent.entry.Jobs or intent.entry.JobImages or intent.target.Jobs
@@ -206,6 +215,7 @@ class ChangeJournal(ContainerOperation, kw_only=True):
 
 
 def _ensure_entry(entries: list[ProjectChange], intent: ChangeIntent) -> list[ProjectChange]:
+    """Return the entries with the intent's appended, if missing, under the next free number."""
     if any(entry.Id == intent.entry.Id for entry in entries):
         return entries
     # Docker Compose may have taken the number since the change was admitted.
@@ -214,7 +224,11 @@ def _ensure_entry(entries: list[ProjectChange], intent: ChangeIntent) -> list[Pr
 
 
 def is_working(container: Container) -> bool:
-    """Return whether a container runs and is healthy, or has completed successfully."""
+    """Return whether a container runs and is healthy, or has completed successfully.
+
+    No health check counts as healthy. After a restart by its policy, it must have run for a minute.
+    A container that a user stopped has not completed.
+    """
     state = container.state
     if not state.running:
         return bool(state.started_ns) and not (state.exit_code or state.manually_stopped)

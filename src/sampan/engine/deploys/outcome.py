@@ -36,7 +36,11 @@ Replicas = Mapping[str, ReplicaStatus]  # the project's visible containers, by n
 
 
 def finalize_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> ProjectChange:
-    """Return the entry with its result, and with only those effects that have happened."""
+    """Return the entry with its result, and with only those effects that have happened.
+
+    An incomplete run is FAILED or CANCELLED. Its entry also gets the first line of the reason, what
+    remains outdated, suspended or unstarted, and why a rollback may be unsafe.
+    """
     progress = run.progress
     ids = {replica.id for replica in replicas.values()}
     outdated_ids = [
@@ -79,6 +83,7 @@ def finalize_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> 
 
 
 def _has_new_started(member: TargetContainer, replicas: Replicas) -> bool:
+    """Return whether a new container has the member's name, and has ever started."""
     replica = replicas.get(member.Name)
     return replica is not None and replica.id != member.Id and replica.has_started
 
@@ -97,7 +102,11 @@ def _has_migrated(run: ChangeRun, service: TargetService, replicas: Replicas) ->
 def _list_failures(
     run: ChangeRun, entry: ProjectChange, outdated_ids: Sequence[str], reason: str
 ) -> list[FailedUpdate]:
-    """Return the failed updates. After a migration, each outdated service counts as failed."""
+    """Return the entry's failed updates, and a failure with `reason` for each outdated service.
+
+    Nothing is added for a rollback, or if failures are recorded and no migration has run. Otherwise
+    the recorded failures are marked `LeftTraces`.
+    """
     if entry.Rollback or (entry.Failed and not entry.HasMigrated):
         return entry.Failed
     failures = [replace(failure, LeftTraces=True) for failure in entry.Failed]
@@ -111,7 +120,10 @@ def _list_failures(
 
 
 def _list_suspended(run: ChangeRun, replicas: Replicas) -> list[str]:
-    """Return the services that the change stopped temporarily and did not start again."""
+    """Return the services that the change stopped temporarily and did not start again.
+
+    An aborted change has none.
+    """
     if run.progress.cancel is CancelMode.ABORT:  # the user wants them stopped
         return []
     stopped = {name for name, replica in replicas.items() if not replica.is_running}
@@ -126,7 +138,11 @@ def _list_suspended(run: ChangeRun, replicas: Replicas) -> list[str]:
 
 
 def _list_unstarted(run: ChangeRun, replicas: Replicas) -> list[str]:
-    """Return the containers and jobs that an incomplete change failed to start or schedule."""
+    """Return the containers and jobs that an incomplete change failed to start or schedule.
+
+    A failed readiness check counts; migrations and kept containers don't. A change that a client
+    drives has none, unless it was cancelled.
+    """
     if run.intent.driver is not ChangeDriver.ENGINE and not run.progress.cancel:
         return []  # the recorder reports a failed start
     names = []
@@ -143,7 +159,11 @@ def _list_unstarted(run: ChangeRun, replicas: Replicas) -> list[str]:
 
 
 def _explain_irreversibility(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> str:
-    """Return why the old version may not work on the data any more, or ""."""
+    """Return why the old version may not work on the data any more, or "".
+
+    The reasons are a migration or hook that has run, a new version that started without overlapping
+    the old one, and an added service that started while another was removed.
+    """
     if entry.HasMigrated:
         return "a migration or a pre_start hook has run"
     units = map_units(run.target)
@@ -199,7 +219,11 @@ def needs_rollback(run: ChangeRun, changes: Sequence[ProjectChange]) -> bool:
 
 
 def explain_rollback_risk(changes: Sequence[ProjectChange]) -> str:
-    """Return why it may be unsafe to return to the last release, or ""."""
+    """Return why it may be unsafe to return to the last release, or "".
+
+    It is unsafe after an irreversible change, or an unfinished manual rollback or deploy by another
+    client.
+    """
     for change in _list_since_release(changes):
         if change.OneWay:
             return change.OneWay

@@ -54,6 +54,7 @@ def list_linked(target: DeployTarget, service: TargetService) -> set[str]:
 
 
 def _list_services(target: DeployTarget, names: set[str]) -> set[str]:
+    """Return the target's services that have a container with one of these names."""
     return {
         service.Name
         for service in (target.Services if names else ())
@@ -62,7 +63,7 @@ def _list_services(target: DeployTarget, names: set[str]) -> set[str]:
 
 
 def list_dependencies(target: DeployTarget, service: TargetService) -> set[str]:
-    """Return the target's services that must be up before this service starts."""
+    """Return the target's services that this one needs: by `depends_on`, sharing or links."""
     target_services = {other.Name for other in target.Services}
     declared = {dependency.Service for dependency in service.DependsOn} & target_services
     return declared | list_owners(target, service) | list_linked(target, service)
@@ -81,6 +82,9 @@ def collect_reachable(start: Iterable[str], edges: Callable[[str], Iterable[str]
 
 def map_units(target: DeployTarget) -> dict[str, str]:
     """Map each service that is replaced as part of a unit to the service that owns the unit.
+
+    An owner has a single container, with the action REPLACE. A member has only new containers, no
+    `pre_start` hook, and is not a migration.
 
     A service that must wait for something that comes after the owner can't join. The reconnector
     moves its old container to the new owner, and the service is replaced afterwards.

@@ -45,7 +45,12 @@ class ServiceReplacement:
         self._members = unit.owner.list_containers_with(TargetAction.REPLACE)
 
     async def replace_all(self) -> None:
-        """Replace the outdated replicas, one at a time. Raises as `Replacer.replace` does."""
+        """Replace the outdated replicas, one at a time, after recovering from an earlier attempt.
+
+        A new container that the update left unstarted is started and checked, with its hooks and
+        sharers, unless the change is aborted. Automatic updates are throttled. Raises as
+        `Replacer.replace` does.
+        """
         retirement = None
         await self.recover()
         for member in self._members:
@@ -174,7 +179,8 @@ class ServiceReplacement:
     ) -> None:
         """Report a stage of an update, and do its work: copy files, run hooks, switch sharers.
 
-        Cancels the update by raising if the change is aborted before the switch.
+        Saves a stop-first order in the progress. A failed `pre_stop` hook or a killed old container
+        is only a warning. Raises UpdateCancelled if the change is aborted before the switch.
         """
         run = self._run
         if text := _STAGE_TEXTS.get(stage):
@@ -216,6 +222,10 @@ class ServiceReplacement:
 
 
 def _explain_kill(old: Container) -> str:
+    """Return the warning for an old container that ignored its stop signal.
+
+    It advises `init: true` or, if the container has an init, a longer `stop_grace_period`.
+    """
     advice = "raise `stop_grace_period` if it needs more time"
     if not old.host.Init:
         advice = "set `init: true` if the program does not handle the signal"

@@ -84,7 +84,11 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         return views
 
     async def list_problems(self, *, is_automatic: bool) -> list[ProblemFinding]:
-        """Return the problems that automatic updates have left, or those of all other changes."""
+        """Return the problems that automatic updates have left, or those of all other changes.
+
+        A problem is a project between two releases, or services that a data rollback left stopped.
+        Projects with an automatic rollback in progress are skipped.
+        """
         problems = []
         for key in self.journal.histories.list_keys():
             entries = self.journal.histories.list_entries(key)
@@ -124,6 +128,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         return partial_changes if is_unresolved and has_release and not key.startswith("/") else []
 
     def _list_outdated(self, entry: ProjectChange) -> list[Container]:
+        """Return the old containers that the change left behind, if they exist and are visible."""
         containers = map(self.registry.find, entry.Behind)
         return [container for container in containers if container and not container.succession]
 
@@ -139,6 +144,11 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         return names
 
     def _describe_problem(self, key: str, partial_changes: list[ProjectChange]) -> ProblemFinding:
+        """Describe an unfinished deploy, automatic update or rollback as a problem.
+
+        It names the changed, unchanged and not ready services, and any migration. Except for a
+        rollback, it has the `compose rollback` command, with `--to` and `--with-data` as needed.
+        """
         entries = self.journal.histories.list_entries(key)
         last = partial_changes[-1]
         release = find_release_before(entries, partial_changes[0].Number)
@@ -186,7 +196,11 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         return ProblemFinding(subject, summary, "; ".join(parts), join_command(args), affected)
 
     async def _find_left_stopped(self, key: str) -> list[ProblemFinding]:
-        """Return a problem if a data rollback stopped services and didn't start them again."""
+        """Return a problem if a data rollback stopped services and didn't start them again.
+
+        There is none while a data claim blocks them, or during `RESTART_GRACE_NS` if this daemon
+        stopped them and no change has ended since.
+        """
         members = self.journal.list_members(key)
         stopped, since_ns = await self.journal.histories.find_left_stopped(key, members)
         is_recent = since_ns > max(self._began_ns, gotime.now_ns() - RESTART_GRACE_NS)
@@ -208,15 +222,18 @@ class ReleaseReports(ContainerOperation, kw_only=True):
 
 
 def _describe_job(previous: JobVersion, entry: ProjectChange) -> str:
+    """Return what the change did to a job: "created", "changed" or "removed"."""
     if not previous.Spec:
         return "created"
     return "changed" if previous.Name in entry.JobImages else "removed"
 
 
 def _is_still_down(container: Container, entry: ProjectChange) -> bool:
+    """Return whether the container runs but isn't working, or hasn't started since the change."""
     state = container.state
     return not is_working(container) if state.running else state.started_ns < entry.EndedNs
 
 
 def _join(names: Iterable[str]) -> str:
+    """Join the distinct names, sorted, with commas."""
     return ", ".join(sorted(set(names)))

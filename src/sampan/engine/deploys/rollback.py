@@ -78,6 +78,7 @@ class _Draft(Struct):
     warnings: list[str] = []
 
     def list_undone(self, service: str) -> list[ProjectChange]:
+        """Return the changes after the release to which the service returns."""
         release = self.choice.record.Releases[service]
         return [entry for entry in self.entries if entry.Number > release]
 
@@ -160,7 +161,11 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         return RollbackPlan(target, choice.record, data, _build_preview(draft, target))
 
     async def _plan_service(self, draft: _Draft, service: str) -> None:
-        """Add the rollback of one service to `draft`: a target service, removals or a warning."""
+        """Add the rollback of one service to `draft`: a target service, removals or a warning.
+
+        A service that the undone changes added is removed. One without a previous version is at
+        most started again. `pre_start` hooks are dropped. Raises NotFound if an image is gone.
+        """
         undone = draft.list_undone(service)
         replicas = [member for member in draft.members if get_service(member) == service]
         versions = _find_previous_versions(undone, service)
@@ -211,7 +216,12 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         old: Container,
         replicas: Sequence[Container],
     ) -> TargetContainer:
-        """Choose the action for one replica; record it in `draft.previous` if it is replaced."""
+        """Choose the action for one replica; record it in `draft.previous` if it is replaced.
+
+        It is kept or started if a rollback already restored this definition. A running replica gets
+        REPLACE, unless it is a migration, data is restored, or replicas share data without
+        `share_volumes`. All others get RECREATE.
+        """
         service = get_service(old)
         current = await self.journal.histories.describe(old)
         template = self._adapt_template(draft, previous, current)
@@ -275,7 +285,10 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         )
 
     async def _plan_jobs(self, draft: _Draft) -> list[JobVersion]:
-        """Return the jobs as they were, pinned to their image if its tag has moved."""
+        """Return the previous versions of the jobs that differ now; a new job has no `Spec`.
+
+        A job is pinned to its image if its tag has moved. Raises NotFound if that image is gone.
+        """
         jobs: dict[str, JobVersion] = {}
         for entry in reversed(draft.entries):
             for job in entry.Jobs:
@@ -309,6 +322,7 @@ def _find_previous_versions(undone: History, service: str) -> list[ReplacedConta
 
 
 def _is_same_definition(previous: ReplacedContainer, current: ReplacedContainer) -> bool:
+    """Return whether both have the same config hash, and no described differences."""
     hashes = {
         (version.Config.Labels or {}).get(CONFIG_HASH_LABEL) for version in (previous, current)
     }
@@ -396,6 +410,10 @@ def _plan_data(draft: _Draft) -> DataRollbackRequest:
 
 
 def _build_preview(draft: _Draft, target: DeployTarget) -> RollbackPreview:
+    """Return the summary line, affected objects and warnings to show before a rollback.
+
+    The previous definitions omit their injected files.
+    """
     entries = draft.entries
     partial_changes = list_partially_applied(entries)
     active = changes.find_release_before(entries, entries[-1].Number + 1)

@@ -124,11 +124,15 @@ def choose_rollback(
 
 
 def _filter_by_service(numbers: Mapping[str, int], service: str | None) -> dict[str, int]:
+    """Return only the entry of `service`, or all entries if it is None."""
     return {name: number for name, number in numbers.items() if service in {None, name}}
 
 
 def _list_undoable(change: ProjectChange, *, with_data: bool) -> set[str]:
-    """Return the services for which a rollback has something to undo in a change."""
+    """Return the services for which a rollback has something to undo in a change.
+
+    With `with_data` or after a migration, failed updates that left traces count too.
+    """
     services = list_touched(change)
     if with_data or change.HasMigrated:
         services |= {failure.Service for failure in change.Failed if failure.LeftTraces}
@@ -138,9 +142,9 @@ def _list_undoable(change: ProjectChange, *, with_data: bool) -> set[str]:
 def _get_last_undoable(
     entries: History, request: RollbackRequest, service: str | None
 ) -> ProjectChange:
-    """Return the last change with something to undo, in one service or in any.
+    """Return the last change with something to undo, in one service or (None) in any.
 
-    Raises NotFound if there is none.
+    Automatically reverted failures count only with `WithData`. Raises NotFound if there is none.
     """
     for entry in reversed(entries if request.WithData else drop_reverted(entries)):
         services = _list_undoable(entry, with_data=request.WithData)
@@ -155,7 +159,11 @@ def _get_last_undoable(
 
 
 def _choose_undo(entries: History, last: ProjectChange, *, with_data: bool) -> RollbackChoice:
-    """Choose how to undo the change `last`; an unfinished rollback is finished instead."""
+    """Choose how to undo the change `last`: return to the release before it.
+
+    An unfinished rollback is finished instead. With `with_data` after the rollback of a deploy,
+    only the data is restored.
+    """
     record = last.Rollback
     if record and last.State in {ChangeState.FAILED, ChangeState.CANCELLED} and not last.IsSettled:
         return RollbackChoice(record, with_data and not record.HasRestoredData)
@@ -217,7 +225,10 @@ def _check_release_existed(entries: History, release: int) -> None:
 def _add_migration_dependents(
     entries: History, choice: RollbackChoice, awaited: Mapping[str, set[str]]
 ) -> RollbackChoice:
-    """Add the services that depend on a migration whose data the rollback reverts."""
+    """Add the replaced migrations and their dependents to a rollback that reverts their data.
+
+    A service that a later change touched is not added, but listed in `left_ahead`.
+    """
     releases = dict(choice.record.Releases)
     data_changes = dict(choice.record.DataChanges)
     skipped = set()

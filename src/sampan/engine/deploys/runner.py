@@ -59,6 +59,10 @@ class ChangeRun:
 
     @property
     def is_complete(self) -> bool:
+        """Return whether nothing failed and all steps are done.
+
+        For a change that a client drives, return whether it neither failed nor was cancelled.
+        """
         if self.intent.driver is ChangeDriver.ENGINE:
             return self.steps.keys() <= self.progress.done and not self.progress.failures
         return not (self.progress.failures or self.progress.cancel)
@@ -84,7 +88,12 @@ class ChangeRun:
             await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
     async def _run_step(self, step: DeployStep, perform: StepPerformer) -> None:
-        """Run one step and save the progress. Records errors as failures instead of raising."""
+        """Run one step and save the progress. Records errors as failures instead of raising.
+
+        A step with side effects takes a parallel slot, and its attempt is saved first. A step that
+        only waits saves nothing if it succeeds. ChangeCancelled leaves the step neither done nor
+        failed.
+        """
         try:
             if step.kind.only_waits:
                 await perform(self, step)
@@ -141,7 +150,7 @@ class ChangeRun:
         await self._save(self)
 
     async def cancel(self, mode: CancelMode, reason: str) -> None:
-        """Prevent further steps, and interrupt the steps that only wait.
+        """Prevent further steps, interrupt the steps that only wait, and set `released`.
 
         The cancellation applies even if it can't be stored. An abort is never downgraded.
         """
@@ -174,16 +183,18 @@ class ChangeRun:
         self._has_new_events.set()
 
     def warn(self, text: str) -> None:
+        """Publish a warning event without a subject."""
         self.publish(ChangeEvent(Text=text, Phase="warning"))
 
     def report(self, container: str, text: str, phase: str = "working", detail: str = "") -> None:
+        """Publish a progress event with the subject "Container NAME"."""
         self.publish(
             ChangeEvent(Subject=f"Container {container}", Text=text, Phase=phase, Detail=detail)
         )
 
     @contextmanager
     def reporting(self, container: str, start_text: str, done_text: str) -> Iterator[None]:
-        """Report `start_text`, and after the block `done_text` or an error."""
+        """Report `start_text`, and after the block `done_text`, or "Error" for a SampanError."""
         self.report(container, start_text)
         try:
             yield
@@ -223,7 +234,10 @@ class ChangeRun:
             raise self.list_errors()[0]
 
     def list_errors(self) -> list[SampanError]:
-        """Return why a change is not complete."""
+        """Return why a change is not complete: its errors, then ChangeCancelled if cancelled.
+
+        Never empty: without any error, the change counts as cancelled.
+        """
         if self.errors and not self.progress.cancel:
             return self.errors
         text = f"change {self.intent.entry.Number} was cancelled: {self.progress.cancel_reason}"

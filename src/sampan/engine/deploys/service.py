@@ -81,6 +81,7 @@ class DeployService(ContainerOperation, kw_only=True):
         return self._runs.get(key)
 
     def is_idle(self, key: str) -> bool:
+        """Return whether no change of the project is running or being admitted."""
         return key not in self._runs and key not in self._admitting
 
     def check_idle(self, key: str) -> None:
@@ -113,6 +114,7 @@ class DeployService(ContainerOperation, kw_only=True):
         return ProjectHead(Last=self._get_last_number(key), Running=running)
 
     def _get_last_number(self, key: str) -> int:
+        """Return the number of the project's last history entry, or 0 if it has none."""
         entries = self.journal.histories.list_entries(key)
         return entries[-1].Number if entries else 0
 
@@ -122,7 +124,10 @@ class DeployService(ContainerOperation, kw_only=True):
         return await self.reports.list_problems(is_automatic=is_automatic)
 
     def map_image_ages(self) -> dict[str, int]:
-        """Map the images that prunes must keep to their age in releases."""
+        """Map the images that prunes must keep to their age in releases.
+
+        Besides the rollback images, those of running changes are included, with age 0.
+        """
         ages = map_rollback_images(self.journal.histories)
         for run in list(self._runs.values()):
             hooks = [hook for service in run.target.Services for hook in service.Hooks.PreStart]
@@ -168,8 +173,8 @@ class DeployService(ContainerOperation, kw_only=True):
     ) -> ChangeRun:
         """Store and begin a change. An automatic update names its `repository` and `digest`.
 
-        A repeated request returns the running change. Raises ProjectChanged and the errors of
-        `ChangeAdmission.admit`, with nothing changed.
+        Warnings become events of the run. A repeated request returns the running change. Raises
+        ProjectChanged and the errors of `ChangeAdmission.admit`, with nothing changed.
         """
         if (run := self._runs.get(key)) and run.intent.entry.Id == request.Id:
             return run
@@ -182,7 +187,10 @@ class DeployService(ContainerOperation, kw_only=True):
         return run
 
     async def record_change(self, key: str, request: DeployRequest) -> None:
-        """Add a finished change that replaced nothing to the history, if it makes a new release."""
+        """Add a finished change that replaced nothing to the history, if it makes a new release.
+
+        That includes a change that repairs a failure. Nothing is added while another change runs.
+        """
         intent, _ = await self.admission.admit(key, request)
         progress = ChangeProgress(failures={"client": request.Error} if request.Error else {})
         run = ChangeRun(intent, progress, self.journal.save)
@@ -192,7 +200,11 @@ class DeployService(ContainerOperation, kw_only=True):
             await self.journal.record_result(run)
 
     async def preview_rollback(self, key: str, request: RollbackRequest) -> RollbackPreview:
-        """Return what a rollback would do. Raises the errors that would prevent it."""
+        """Return what a rollback would do. Raises the errors that would prevent it.
+
+        If the same rollback finished without its client, the preview says only that
+        (`Undelivered`).
+        """
         self.rollbacks.check_no_running_migration(key)
         self.check_idle(key)
         if undelivered := find_undelivered(self.journal.histories.list_entries(key), request):
@@ -222,6 +234,10 @@ class DeployService(ContainerOperation, kw_only=True):
     async def _admit_rollback(
         self, key: str, request: RollbackRequest, *, is_automatic: bool = False
     ) -> ChangeIntent:
+        """Plan a rollback and return its intent; an automatic one is owned by "the engine".
+
+        Raises the errors of `RollbackPlanner.plan` and `ChangeAdmission.admit`.
+        """
         plan = await self.rollbacks.plan(key, request)
         intent, _ = await self.admission.admit(key, self.make_request(key, ROLLBACK, plan.target))
         record = replace(plan.record, IsAutomatic=is_automatic)
@@ -242,6 +258,7 @@ class DeployService(ContainerOperation, kw_only=True):
     # --- running ----------------------------------------------------------------------------------
 
     def _launch(self, run: ChangeRun) -> None:
+        """Register the run as its project's running change, and run it in the background."""
         self._runs[run.intent.key] = run
         self.background.spawn(self._run_change(run), what=f"change of {run.intent.key}")
 
@@ -275,9 +292,10 @@ class DeployService(ContainerOperation, kw_only=True):
             run.close()
 
     async def _run_steps(self, run: ChangeRun) -> None:
-        """Run the steps, or wait for the client that runs them.
+        """Ensure the history entry; then run the steps, or wait for the client that runs them.
 
-        Does nothing if the history entry already has a result.
+        Unfinished replacements are cleaned up afterwards. Does nothing if the entry already has a
+        result. An error in writing the entry is recorded as the run's failure.
         """
         entry = self.journal.find_entry(run.intent.key, run.intent.entry.Id)
         if entry and entry.State is not ChangeState.RUNNING:
@@ -317,7 +335,7 @@ class DeployService(ContainerOperation, kw_only=True):
         return None
 
     async def _follow_rollback(self, run: ChangeRun, rollback: ChangeRun) -> None:
-        """Show the progress and the result of an automatic rollback to the deploy's client."""
+        """Relay an automatic rollback's events to `run`, and put its result in `run.summary`."""
         key = run.intent.key
         number = run.intent.entry.Number
         release = find_release_before(self.journal.histories.list_entries(key), number)
@@ -333,10 +351,10 @@ class DeployService(ContainerOperation, kw_only=True):
     # --- ending -----------------------------------------------------------------------------------
 
     async def cancel(self, key: str, identifier: str, *, for_rollback: bool) -> None:
-        """Cancel a change if it is still running.
+        """Cancel a change if it is still running; an atomic change then rolls back.
 
-        With `for_rollback`, leaves a client-driven change running, and raises Conflict if a
-        migration is running.
+        With `for_rollback`, no automatic rollback follows, a client-driven change is left running,
+        and Conflict is raised if a migration is running.
         """
         await wait_until(lambda: key not in self._admitting)
         run = self._runs.get(key)
@@ -367,7 +385,10 @@ class DeployService(ContainerOperation, kw_only=True):
         return run.summary
 
     async def _cancel_for_stop(self, identifier: ContainerId) -> None:
-        """Abort an engine-driven change when a user stops or removes one of its containers."""
+        """Abort an engine-driven change when a user stops or removes one of its containers.
+
+        Then wait briefly for the change's running starts.
+        """
         container = self.registry.find(identifier)
         if container is None or not self.is_changing(container):
             return

@@ -142,6 +142,7 @@ class _StepPlanner:
         self._final_steps: dict[str, set[str]] = {}
 
     def plan(self) -> dict[str, DeployStep]:
+        """Return all steps by ID, in the order that the module docstring shows."""
         target = self._target
         if self._intent.data:
             self._preparation |= self._add(StepKind.RESTORE_DATA)
@@ -168,7 +169,10 @@ class _StepPlanner:
         needs: Iterable[str] = (),
         repairs: Iterable[str] = (),
     ) -> set[str]:
-        """Add a step, and return a set with its ID. Unknown prerequisites are ignored."""
+        """Add a step unless it exists, and return a set with its ID as the only member.
+
+        Unknown prerequisites are ignored. The step also needs all preparation steps.
+        """
         is_update = kind in {StepKind.REPLACE, StepKind.RESTART, StepKind.DRAIN} or (
             kind is StepKind.PRE_START and self._is_replaced(service)
         )
@@ -184,10 +188,15 @@ class _StepPlanner:
         return {step.id}
 
     def _is_replaced(self, name: str) -> bool:
+        """Return whether the service has a container with the action REPLACE."""
         return bool(self._services[name].list_containers_with(TargetAction.REPLACE))
 
     def _plan_creations(self) -> None:
-        """Create containers before any start, so that errors surface as early as possible."""
+        """Add the STOP steps, then the CREATE steps that can precede all starts.
+
+        Errors so surface as early as possible. Members of units, and services that refer to a
+        container which doesn't exist yet, are created later.
+        """
         stops: set[str] = set()
         for service in self._target.Services:
             if service.list_containers_with(TargetAction.SUSPEND):
@@ -239,6 +248,11 @@ class _StepPlanner:
         return steps
 
     def _plan_start(self, service: TargetService, needs: set[str]) -> set[str]:
+        """Add a service's START, POST_START and CHECK steps; return those that dependents await.
+
+        They await CHECK only in a rollback. Nothing is added if no container is to be started, or
+        for a migration in a rollback.
+        """
         name = service.Name
         is_rollback = self._intent.entry.Rollback is not None
         if not service.list_containers_with(*STARTED_ACTIONS) or (
@@ -259,9 +273,11 @@ class _StepPlanner:
         return steps
 
     def _plan_drains(self, service: TargetService) -> set[str]:
-        """Add steps that wait for the old containers of dependencies, where the order matters.
+        """Add DRAIN steps for a changing service's replaced dependencies; return their IDs.
 
-        Otherwise the old containers drain and stop in the background.
+        They are added if the dependency has `pre_stop` hooks, or the service is a migration, stops
+        first, restarts or has start hooks. Otherwise old containers drain and stop in the
+        background.
         """
         hooks = service.Hooks
         is_strict = (

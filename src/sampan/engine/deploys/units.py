@@ -38,6 +38,7 @@ class SharingUnit(Struct, frozen=True):
     renamer: Renamer
 
     def list_sharers(self) -> list[tuple[TargetService, TargetContainer]]:
+        """Return each container that is replaced with the owner, together with its service."""
         units = map_units(self.run.target)
         return [
             (service, member)
@@ -47,9 +48,11 @@ class SharingUnit(Struct, frozen=True):
         ]
 
     def _make_interim_name(self, member: TargetContainer) -> str:
+        """Return `SHORTID_NAME`, with the ID of the member's old container, or else the owner's."""
         return f"{shorten_id(member.Id or self.owner.Containers[0].Id)}_{member.Name}"
 
     def _find_new(self, member: TargetContainer) -> Container | None:
+        """Return the member's new container while it has its interim name, or None."""
         return self.containers.registry.find(self._make_interim_name(member))
 
     async def stop_old(self) -> None:
@@ -88,7 +91,10 @@ class SharingUnit(Struct, frozen=True):
             started[service.Name] = new
 
     async def check_new(self) -> None:
-        """Raise Conflict unless all new sharers are ready."""
+        """Wait until all new sharers are ready.
+
+        Reports the first that isn't, with its last log lines, and raises Conflict.
+        """
         for _, member in self.list_sharers():
             new = self.containers.registry.get(self._make_interim_name(member))
             if reason := await self._explain_unready(member, new):
@@ -99,7 +105,10 @@ class SharingUnit(Struct, frozen=True):
                 raise Conflict(f"the new container of its sidecar {member.Name} {reason}")
 
     async def _explain_unready(self, member: TargetContainer, container: Container) -> str:
-        """Wait until a sharer is ready and return "", or else return the reason."""
+        """Wait until a sharer is ready and return "", or else return the reason.
+
+        An exit with status 0 counts as ready, unless the member's action is REPLACE.
+        """
         try:
             await self.containers.replacer.watch.await_ready(container, max_restarts=MAX_RESTARTS)
         except Conflict as error:
@@ -109,7 +118,10 @@ class SharingUnit(Struct, frozen=True):
         return ""
 
     async def _restart_old(self) -> None:
-        """Start the old sharers that were running. Raises Conflict if one of them fails."""
+        """Start the old sharers that were running, and wait until they are ready.
+
+        Raises Conflict if one of them fails.
+        """
         started = []
         for _, member in self.list_sharers():
             old = self.containers.find_old(member)

@@ -13,6 +13,7 @@ _EXEC_FAILURE_CODES = frozenset({126, 127})  # the exit codes of runtimes, shell
 
 
 def _find_failed_command(evidence: ContainerEvidence) -> CommandFile | None:
+    """Return the command's file evidence if the exit code is 126 or 127, else None."""
     return evidence.files.command if evidence.symptom.exit_code in _EXEC_FAILURE_CODES else None
 
 
@@ -26,6 +27,7 @@ def _format_file_fix(program: str, command: CommandFile) -> str:
 
 
 def explain_misplaced_option(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a command that was not found and begins with "-"; else return None."""
     command = _find_failed_command(evidence)
     if not command or command.path or not command.name.startswith("-"):
         return None
@@ -36,6 +38,7 @@ def explain_misplaced_option(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_hidden_file(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a failed command whose file in the image is hidden by a mount; else return None."""
     command = _find_failed_command(evidence)
     if not (command and command.mount and command.hidden_path):
         return None
@@ -49,6 +52,10 @@ def explain_hidden_file(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_missing_shell(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a command that is a shell which the image does not have; else return None.
+
+    The fix is /bin/sh if that exists, exec form for a failed start with `-c`, or `sampan debug`.
+    """
     command = _find_failed_command(evidence)
     if not command or command.path or posixpath.basename(command.name) not in _SHELLS:
         return None
@@ -66,6 +73,7 @@ def explain_missing_shell(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_not_executable(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a failed command whose file exists without execute permission; else return None."""
     command = _find_failed_command(evidence)
     if not command or not command.path or command.is_executable:
         return None
@@ -73,6 +81,7 @@ def explain_not_executable(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_line_endings(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a missing interpreter whose `#!` line ends in CRLF; else return None."""
     command = evidence.files.command
     if not (command and command.is_interpreter_missing and command.interpreter.endswith("\r")):
         return None
@@ -83,6 +92,7 @@ def explain_line_endings(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_missing_interpreter(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a script whose `#!` interpreter the container does not have; else return None."""
     command = evidence.files.command
     if not (command and command.is_interpreter_missing):
         return None
@@ -94,6 +104,7 @@ def explain_missing_interpreter(evidence: ContainerEvidence) -> Explanation | No
 
 
 def explain_architecture(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a foreign executable in an image of an unrunnable platform; else return None."""
     command = evidence.files.command
     # Some images are labeled with the wrong platform, but still run.
     if not (evidence.unrunnable_platform and command and command.is_foreign):
@@ -106,6 +117,7 @@ def explain_architecture(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_ignored_signal(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a PID 1 that has no handler for its stop signal, SIGTERM; else return None."""
     if not evidence.ignores_stop_signal or evidence.symptom.stop_signal != signal.SIGTERM:
         return None
     init = "`init: true`" if evidence.container.project else "`--init`"

@@ -45,7 +45,11 @@ class CredentialChanges(Collaborator, kw_only=True):
     workers: Workers
 
     async def find(self, database: Container) -> ChangedCredential | None:
-        """Return a recently changed environment variable that the database ignored, or None."""
+        """Return a recently changed environment variable that the database ignored, or None.
+
+        It is compared with the first previous container that used the same data volume within the
+        last day. Both values must be set.
+        """
         current = parse_environment(database.config.Env)
         for mount in database.mounts:
             variables = _VARIABLES_BY_DIRECTORY.get(mount.destination)
@@ -68,7 +72,10 @@ class CredentialChanges(Collaborator, kw_only=True):
     async def _find_first_environment(
         self, database: Container, volume: str, since_ns: int
     ) -> dict[str, str]:
-        """Return the environment of the first container to use the volume since `since_ns`."""
+        """Return the environment of the first container to use the volume since `since_ns`.
+
+        Only trashed or replaced containers with the database's name count; empty if there is none.
+        """
         versions = await self.workers.run(self._list_trashed, database.display_name, volume)
         for change in await self.histories.describe_changes(database.history_key, failed=False):
             for replaced in change.Replaced:
@@ -84,6 +91,7 @@ class CredentialChanges(Collaborator, kw_only=True):
         return first.environment if first else {}
 
     def _list_trashed(self, name: str, volume: str) -> list[_PreviousVersion]:
+        """Return the trashed containers of this name that have run with the volume. Blocks."""
         versions = []
         for entry in self.trash.list_entries():
             if entry.kind != CONTAINER or entry.name != name:

@@ -6,6 +6,11 @@ from sampan.wire.recorder.commands import join_command
 
 
 def explain_localhost(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a variable that expects a database on localhost; else return None.
+
+    Ports that the container listens on or exposes are skipped. The fix names a peer if exactly one
+    fits.
+    """
     listening = evidence.listening or ListeningPorts()
     local_ports = listening.reachable | listening.loopback_only
     for reference in evidence.local_references:
@@ -27,6 +32,7 @@ def explain_localhost(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_separate_networks(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain the first peer whose name the container cannot resolve; else return None."""
     container = evidence.container
     name = get_display_name(container)
     for peer in evidence.peers:
@@ -47,6 +53,7 @@ def explain_separate_networks(evidence: ContainerEvidence) -> Explanation | None
 
 
 def explain_changed_credential(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain the first credential that changed after its volume's initialization, or None."""
     if not evidence.changed_credentials:
         return None
     change = evidence.changed_credentials[0]
@@ -58,6 +65,7 @@ def explain_changed_credential(evidence: ContainerEvidence) -> Explanation | Non
 
 
 def explain_empty_mount(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain the first empty bind mount that hides files of the image; else return None."""
     if not evidence.files.hiding_mounts:
         return None
     mount = evidence.files.hiding_mounts[0]
@@ -71,6 +79,7 @@ def explain_empty_mount(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_mount_owner(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain the first root-owned mount that the container's user can't write, or return None."""
     if not evidence.files.unwritable_mounts:
         return None
     unwritable = evidence.files.unwritable_mounts[0]
@@ -84,6 +93,10 @@ def explain_mount_owner(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_start_order(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain an exit while a peer was still starting; else return None.
+
+    Peers that are awaited with `service_healthy` are skipped.
+    """
     name = get_display_name(evidence.container)
     for peer in evidence.peers:
         if not peer.is_starting or peer.condition == "service_healthy":

@@ -74,6 +74,12 @@ class Diagnoser(ContainerOperation, kw_only=True):
         return None
 
     async def _collect_evidence(self, container: Container, symptom: Symptom) -> ContainerEvidence:
+        """Collect the evidence that the symptom calls for.
+
+        A stop timeout gets only the signal check, and a failed start (except codes 126 and 127)
+        only the port holder. Otherwise, a running container that is alone in its network gets its
+        ports, and any failure gets `_add_failure_evidence`.
+        """
         evidence = ContainerEvidence(container=container, symptom=symptom)
         if symptom.kind is SymptomKind.STOP_TIMED_OUT:
             is_ignored = await self.workers.run(is_signal_ignored, container, symptom.stop_signal)
@@ -92,6 +98,7 @@ class Diagnoser(ContainerOperation, kw_only=True):
         return await self._add_failure_evidence(evidence) if evidence.has_failed else evidence
 
     async def _add_failure_evidence(self, evidence: ContainerEvidence) -> ContainerEvidence:
+        """Return the evidence with files, platform, localhost references, peers and credentials."""
         container = evidence.container
         image = await self.workers.run(self.images.get, container.image_id)
         is_unrunnable = await self.workers.run(explain_unrunnable, image.spec.platform)
@@ -112,6 +119,7 @@ class Diagnoser(ContainerOperation, kw_only=True):
         )
 
     async def _inspect_files(self, container: Container, argv: Sequence[str]) -> FileEvidence:
+        """Mount the container's root read-only, and read the file evidence within a timeout."""
         async with self.rootfs.open_view(container.id, lambda root: root, writing=False) as root:
             return await self.workers.run_with_timeout(
                 _DISK_TIMEOUT_S,
@@ -120,7 +128,10 @@ class Diagnoser(ContainerOperation, kw_only=True):
             )
 
     def _read_files(self, root: Path, container: Container, argv: Sequence[str]) -> FileEvidence:
-        """Collect the file evidence; omit the parts that cannot be read. Blocks."""
+        """Collect the file evidence; omit the parts that cannot be read. Blocks.
+
+        Declared volumes don't count as hiding mounts. Owners are not checked in a user namespace.
+        """
         tmpfs = [MountPoint("tmpfs", path) for path in container.host.Tmpfs or ()]
         mounts = [_resolve_destination(root, mount) for mount in (*container.mounts, *tmpfs)]
         files = ContainerFileReader(root, mounts, list(filter(self._is_readable, mounts)))
@@ -146,14 +157,19 @@ class Diagnoser(ContainerOperation, kw_only=True):
     def _is_readable(self, mount: MountPoint) -> bool:
         """Return whether the mount's source on the host contains the mount's files.
 
-        An NFS volume, for example, may be unmounted.
+        That holds for bind mounts, and for volumes without options or subpath. An NFS volume, for
+        example, may be unmounted.
         """
         if mount.type == "volume":
             return not (mount.subpath or self.volumes.get(mount.name).options)
         return mount.type == "bind"
 
     async def _is_starting(self, peer: Container, container: Container) -> bool:
-        """Return whether a peer is not ready yet, and was started before the container exited."""
+        """Return whether a peer is not ready yet, and was started before the container exited.
+
+        The peer must have run for less than five minutes. It is not ready if its health is
+        `starting` or, without a health check, if it exposes ports but has no reachable listener.
+        """
         exited_ns = now_ns() if container.state.pid else container.state.finished_ns
         if not (
             peer.state.pid and now_ns() - _MAX_PEER_STARTUP_NS < peer.state.started_ns < exited_ns
@@ -178,7 +194,10 @@ class Diagnoser(ContainerOperation, kw_only=True):
         return local if local and self._is_alone_in_network(container) else []
 
     def _is_alone_in_network(self, container: Container) -> bool:
-        """Return whether no other container uses the network namespace of this service."""
+        """Return whether the container has its own network, which no other container joins.
+
+        Joining any container of the same service counts.
+        """
         for other in self.registry.list():
             owner = find_network_owner(other, self.registry.find)
             if owner and owner is not other and owner.service == container.service:
@@ -204,7 +223,10 @@ class Diagnoser(ContainerOperation, kw_only=True):
 
 
 def _resolve_destination(root: Path, mount: MountPoint) -> MountPoint:
-    """Return a mount at its real path: /bin, for example, may be a symlink to /usr/bin."""
+    """Return a mount at its real path, or unchanged if that cannot be determined.
+
+    For example, /bin may be a symlink to /usr/bin.
+    """
     with suppress(OSError):  # the path is below /dev, /proc or /sys
         return replace(mount, destination=ContainerFileReader(root).resolve(mount.destination))
     return mount

@@ -36,12 +36,17 @@ class HostReference(Struct, frozen=True):
 
 
 def parse_environment(entries: Iterable[str] | None) -> dict[str, str]:
+    """Parse `NAME=value` entries; the last one wins, and a bare name has the value ""."""
     pairs = (entry.partition("=") for entry in entries or ())
     return {name: value for name, _, value in pairs}
 
 
 def list_host_references(environment: Mapping[str, str]) -> list[HostReference]:
-    """Return the variables that hold a URL, or whose name says that they hold a host."""
+    """Return the variables that hold a URL, or whose name says that they hold a host.
+
+    A database word in the scheme or name sets `is_database` and the default port. Overlong values
+    and `*ROOT_HOST` are skipped.
+    """
     references = []
     for variable, value in environment.items():
         if len(value) > _MAX_VALUE_LENGTH or variable.endswith(_CLIENT_HOST_SUFFIX):

@@ -91,7 +91,10 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
     @property
     def serves_no_port(self) -> bool:
-        """Return whether the container has had time to start, and serves no published port."""
+        """Return whether the container has had time to start, and serves no published port.
+
+        False if it publishes none, its listeners are unknown, or its health is `starting`.
+        """
         if self.listening is None or not self.published:
             return False
         if self.listening.reachable & self.published.keys():
@@ -102,7 +105,10 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
     @property
     def has_failed(self) -> bool:
-        """Return whether there is a failure that a likely cause may explain."""
+        """Return whether there is a failure that a likely cause may explain.
+
+        That is any symptom but NONE; else being unhealthy or, without health, `serves_no_port`.
+        """
         if self.symptom.kind is not SymptomKind.NONE:
             return True
         health = self.container.state.health

@@ -62,7 +62,10 @@ class ContainerFileReader:
             return None
 
     def read_first_line(self, path: str) -> bytes:
-        """Return a regular file's first line, truncated to the kernel's shebang limit."""
+        """Return a file's first line, truncated to the kernel's shebang limit.
+
+        Raises OSError unless the file is regular.
+        """
         with self._open(self.resolve(path)) as descriptor:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):  # opening a device has side effects
                 raise OSError(errno.EINVAL, "not a regular file", path)
@@ -70,7 +73,7 @@ class ContainerFileReader:
                 return file.readline(_SHEBANG_BYTES)
 
     def has_files(self, directory: str) -> bool:
-        """Return whether a directory has more than dotfiles, such as .gitkeep."""
+        """Return whether the path is a directory with more than dotfiles, such as .gitkeep."""
         if not stat.S_ISDIR(self.find_mode(directory) or 0):
             return False
         with (
@@ -80,6 +83,7 @@ class ContainerFileReader:
             return any(not entry.name.startswith(".") for entry in entries)
 
     def _read_link(self, components: list[str]) -> str | None:
+        """Return the target of the symlink at this path; None for another or a missing file."""
         path = "/" + "/".join(components)
         with suppress(FileNotFoundError, NotADirectoryError), self._open(path) as descriptor:
             if stat.S_ISLNK(os.fstat(descriptor).st_mode):
@@ -108,7 +112,11 @@ class ContainerFileReader:
 def read_command(
     files: ContainerFileReader, container: Container, argv: Sequence[str]
 ) -> CommandFile:
-    """Describe the file that a command runs. Raises OSError."""
+    """Describe the file that a command runs, and its `#!` interpreter.
+
+    The first executable match in PATH wins, else the first existing one. A plain `sh -c` command
+    stands for its program. For a script, `is_foreign` describes the interpreter. Raises OSError.
+    """
     name = _parse_program(argv) if files.find_mode("/bin/sh") else argv[0]
     candidates = _list_candidates(container, name)
     modes = {path: mode for path in candidates if (mode := files.find_mode(path))}
@@ -156,7 +164,10 @@ def _parse_program(argv: Sequence[str]) -> str:
 
 
 def _list_candidates(container: Container, name: str) -> list[str]:
-    """Return the paths at which the container looks for a program."""
+    """Return the paths of a program in each PATH directory; one path if it has a slash.
+
+    Relative paths start at the container's working directory.
+    """
     working_directory = container.config.WorkingDir or "/"
     search_path = parse_environment(container.config.Env).get("PATH", DEFAULT_PATH)
     directories = [""] if "/" in name else search_path.split(":")

@@ -20,6 +20,7 @@ def get_display_name(container: Container) -> str:
 
 
 def has_own_network(container: Container) -> bool:
+    """Return whether the network mode is not `host`, `none` or `container:`."""
     mode = container.host.NetworkMode
     return mode not in {"host", "none"} and not mode.startswith("container:")
 
@@ -33,7 +34,11 @@ def list_exposed_ports(container: Container) -> list[int]:
 def list_peers(
     container: Container, others: Sequence[Container], references: Sequence[HostReference]
 ) -> list[PeerEvidence]:
-    """Return the containers that are named in `depends_on`, `--link` or the environment."""
+    """Return the containers that are named in `depends_on`, `--link` or the environment.
+
+    Replicas of the same service and dependencies that only must complete are skipped. A swarm task
+    has no peers.
+    """
     if container.kind is TASK:  # its peers may run on other nodes
         return []
     conditions = _read_conditions(container)
@@ -63,7 +68,7 @@ def list_peers(
 
 
 def _read_conditions(container: Container) -> dict[str, str]:
-    """Return the conditions of Compose's `depends_on`, by service."""
+    """Return the conditions of Compose's `depends_on` by service; by default `service_started`."""
     conditions = {}
     for entry in container.explicit_labels.get(f"{COMPOSE_PREFIX}depends_on", "").split(","):
         service, _, options = entry.partition(":")
@@ -72,6 +77,11 @@ def _read_conditions(container: Container) -> dict[str, str]:
 
 
 def _list_resolvable_names(container: Container, others: Sequence[Container]) -> set[str]:
+    """Return the host names that the container can resolve without a public name server.
+
+    These are loopback, link aliases, extra hosts, and the names, host names and aliases of
+    containers in a shared network other than the default bridge.
+    """
     names = {*LOOPBACK_HOSTS, *(link.alias for link in container.links)}
     names.update(re.split("[:=]", entry)[0] for entry in container.host.ExtraHosts or ())
     networks = container.networks.keys() - {DEFAULT_BRIDGE}  # the default bridge has no DNS

@@ -8,16 +8,19 @@ from sampan.wire.recorder.formatting import format_rough_duration
 
 
 def _format_mapping(evidence: ContainerEvidence, host_port: int, container_port: int) -> str:
+    """Return a port mapping as a Compose `ports` entry in a project, else as a `-p` option."""
     mapping = f"{host_port}:{container_port}"
     return f'"{mapping}" in `ports`' if evidence.container.project else f"`-p {mapping}`"
 
 
 def _format_ports(ports: Iterable[int]) -> str:
+    """Return "port 80" or "ports 80, 443", sorted; `ports` must not be empty."""
     numbers = [str(port) for port in sorted(ports)]
     return f"ports {', '.join(numbers)}" if numbers[1:] else f"port {numbers[0]}"
 
 
 def explain_port_conflict(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a host port that another container already publishes; else return None."""
     holder = evidence.port_holder
     if holder is None:
         return None
@@ -28,6 +31,7 @@ def explain_port_conflict(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_loopback(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain published ports whose listeners are only on loopback; else return None."""
     listening = evidence.listening
     ports = listening.loopback_only & evidence.published.keys() if listening else None
     if not ports:
@@ -40,6 +44,10 @@ def explain_loopback(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_swapped_ports(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a mapping whose host and container port seem to be swapped; else return None.
+
+    Nothing listens on its container port, but its host port has an unpublished listener.
+    """
     reachable = evidence.listening.reachable if evidence.listening else frozenset()
     unpublished = reachable - evidence.published.keys()
     for container_port, host_port in evidence.published.items():
@@ -53,6 +61,7 @@ def explain_swapped_ports(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_wrong_port(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a container that serves no published port but listens on others; else return None."""
     if not (evidence.serves_no_port and evidence.listening and evidence.listening.reachable):
         return None
     reachable = evidence.listening.reachable
@@ -68,6 +77,7 @@ def explain_wrong_port(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_no_listener(evidence: ContainerEvidence) -> Explanation | None:
+    """Explain a container that has had time to start but serves no published port, or None."""
     if not evidence.serves_no_port:
         return None
     logs = join_command(["sampan", "logs", evidence.container.display_name])

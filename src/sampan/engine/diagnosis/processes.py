@@ -14,7 +14,10 @@ def _is_visible(container: Container) -> bool:
 
 
 def read_listening_ports(container: Container) -> ListeningPorts | None:
-    """Return the container's ports, or None if its sockets do not show what it serves."""
+    """Return the container's TCP listeners, or None if its sockets do not show what it serves.
+
+    That is so if it is stopped, has another kernel, or may forward ports (privileged, NET_ADMIN).
+    """
     added = {name.upper().removeprefix("CAP_") for name in container.host.CapAdd or ()}
     may_forward_ports = container.host.Privileged or added & {"NET_ADMIN", "ALL"}
     if may_forward_ports or not _is_visible(container):
@@ -26,7 +29,11 @@ def read_listening_ports(container: Container) -> ListeningPorts | None:
 
 
 def is_signal_ignored(container: Container, signum: int) -> bool:
-    """Return whether the kernel drops a signal, because the container's PID 1 has no handler."""
+    """Return whether the kernel drops a signal, because the container's PID 1 has no handler.
+
+    A signal that is blocked, awaited or explicitly ignored doesn't count. Returns False with an
+    init, a shared PID namespace, or a process that can't be inspected.
+    """
     if container.host.Init or container.host.PidMode or not _is_visible(container):
         return False
     process = Path(f"/proc/{container.state.pid}")

@@ -60,7 +60,10 @@ RULES = (
 
 
 def apply_rules(evidence: ContainerEvidence) -> Diagnosis | None:
-    """Return the diagnosis of the first rule that matches, or None."""
+    """Return the diagnosis of the first rule that matches, made printable, or None.
+
+    Rules for other symptoms are skipped, as are likely causes if nothing has failed.
+    """
     for rule in RULES:
         if evidence.symptom.kind not in rule.symptoms:
             continue
@@ -77,7 +80,10 @@ def apply_rules(evidence: ContainerEvidence) -> Diagnosis | None:
 
 
 def _make_printable(text: str) -> str:
-    """Return one line without control characters, which an image's file names may contain."""
+    """Cut the text at `_MAX_LENGTH` with "…", and replace unprintable characters with "?".
+
+    An image's file names may contain control characters.
+    """
     if len(text) > _MAX_LENGTH:
         text = f"{text[:_MAX_LENGTH]}…"
     return "".join(character if character.isprintable() else "?" for character in text)

@@ -75,7 +75,10 @@ class Caddy:
         return 0
 
     def inspect_program(self) -> CaddyProgram:
-        """Return the installed Caddy's version. Raises Unavailable."""
+        """Return the installed Caddy's major and minor version, or (0,) if it can't be parsed.
+
+        Cached by the program's path and mtime. Raises Unavailable.
+        """
         program = _get_program(dependencies.CADDY)
         key = f"{program} {Path(program).stat().st_mtime_ns}"
         if key not in self._versions:
@@ -99,9 +102,11 @@ class Caddy:
         self._run("validate", *self._write_config(CANDIDATE_FILE, text))
 
     def start(self, text: str) -> None:
-        """Write the Caddyfile, start Caddy, and wait until it serves. Raises Unavailable.
+        """Write the Caddyfile, start Caddy, and wait until it serves.
 
-        First disables the distribution's caddy.service if that only serves its welcome page.
+        First disables the distribution's caddy.service if that only serves its welcome page, and
+        removes a stale admin socket and reload marker. Raises Unavailable (port taken, Caddy
+        failed) and PortBindFailed.
         """
         _disable_welcome_page()
         for port in WEB_PORTS:
@@ -140,10 +145,10 @@ class Caddy:
         return "--config", f"{HOME}/{name}", "--adapter", "caddyfile"
 
     def _run(self, subcommand: str, *args: str) -> str:
-        """Run a Caddy subcommand as `nobody`, and return its output.
+        """Run a Caddy subcommand as `nobody`, with a minimal environment, and return its output.
 
-        The output goes to a file, which a started Caddy keeps open. Raises CaddyRefused, or
-        Unavailable on a timeout or a missing program.
+        The output goes to start.log or command.log, which a started Caddy keeps open. Raises
+        CaddyRefused, or Unavailable on a timeout or a missing program.
         """
         program = [
             _get_program(dependencies.SETPRIV),
@@ -187,7 +192,7 @@ def make_caddy_directory(directory: Path) -> None:
 
 
 def _find_reason(output: str) -> str:
-    """Return the first output line that is not a JSON log entry, or else the last line."""
+    """Return the first line that is not a JSON log entry, or else the last, without "Error: "."""
     plain = (line for line in output.splitlines() if line and not line.startswith("{"))
     return next(plain, output.strip().rpartition("\n")[2]).removeprefix("Error: ")
 
@@ -211,7 +216,10 @@ def _check_port_free(port: int) -> None:
 
 
 def _disable_welcome_page() -> None:
-    """Disable the service that Caddy's package has started, if it only shows its welcome page."""
+    """Disable the service that Caddy's package has started, if it only shows its welcome page.
+
+    It is also stopped. Failures are ignored.
+    """
     # `_check_port_free` then reports the conflict.
     with suppress(OSError, subprocess.SubprocessError):
         match = re.fullmatch(r"caddy \(pid (\d+)\)", find_listener("tcp", WEB_PORTS[0]))

@@ -157,7 +157,11 @@ class CaddyProgram(Struct, frozen=True):
 
 
 def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgram) -> str:
-    """Return the Caddyfile. `settings.acme_root` must be a path in Caddy's directory."""
+    """Return the Caddyfile: global options, the sites, and a 421 response for unknown hosts.
+
+    That response is omitted if every site has a `bind`. `settings.acme_root` must be a path in
+    Caddy's directory.
+    """
     options = {
         "email": settings.email,
         "acme_ca": "" if settings.acme == INTERNAL_CA else settings.acme,
@@ -188,6 +192,11 @@ def find_snippet_line(text: str, name: str, snippet: str, number: int) -> int:
 def _render_site(
     name: str, site: DomainSite, settings: DomainSettings, program: CaddyProgram
 ) -> list[str]:
+    """Return the body of a site block: snippet, log, TLS, error pages, and redirect or routes.
+
+    A site without `files` answers only 503. A `.localhost` site admits only loopback clients. The
+    snippet's own `log` or `handle_errors` replaces the default.
+    """
     files = site.files or SiteFiles()
     lines = [files.snippet, _SKIP_PROBE_LOG, _CLOSE_ON_RELOAD]
     if not _has_directive(files.snippet, "log"):
@@ -212,6 +221,11 @@ def _render_site(
 def _render_routes(
     name: str, site: DomainSite, settings: DomainSettings, program: CaddyProgram
 ) -> list[str]:
+    """Return the directives that select a site's route, check its login and proxy it.
+
+    The chain is: pooled proxies (`keepalive` routes), unpooled proxies, the wait subrequest, the
+    unpooled proxies again, and the failing fallback.
+    """
     lines = []
     keys = {
         route: derive_pool_key(
@@ -267,11 +281,16 @@ def _render_routes(
 
 
 def _has_directive(snippet: str, directive: str) -> bool:
+    """Return whether a line of the snippet begins with `directive`, a regular expression."""
     return bool(re.search(rf"(?m)^\s*{directive}(\s|$)", snippet))
 
 
 def _render_paths(name: str, keys: Mapping[SiteRoute, str], snippet: str) -> list[str]:
-    """Select the upstream pool by the original path, so that no rewrite bypasses a login."""
+    """Select the upstream pool by the original path, so that no rewrite bypasses a login.
+
+    The longest path wins. With a login, an ambiguous path gets 400. A path without a route gets
+    404, unless the snippet has its own proxy.
+    """
     lines = ["map {http.request.orig_uri.path} {sampan_way} {sampan_slot} {"]
     if any(route.login is not None for route in keys):
         lines.append(f"~{_AMBIGUOUS_PATH} ambiguous none")
@@ -290,7 +309,10 @@ def _render_paths(name: str, keys: Mapping[SiteRoute, str], snippet: str) -> lis
 
 
 def _render_pattern(route: SiteRoute) -> str:
-    """Return a regex for whole path segments; with a login, also for equivalent spellings."""
+    """Return a case-insensitive regex for the route's path and everything below it.
+
+    It matches whole segments; with a login, also equivalent spellings.
+    """
     segments = route.path.replace(".", "[.]").split("/")[1:]
     if route.login is None:
         return f"(?i)^/+{'/+'.join(segments)}(?:/|$)"
@@ -315,10 +337,15 @@ def _render_replica_matcher(
 
 
 def _render_proxy(matcher: str, options: list[str], transport: list[str]) -> list[str]:
+    """Return a `reverse_proxy` block that sends matching requests to the selected replica."""
     return [f"reverse_proxy {matcher} {{sampan_replica}} {{", *transport, *options, "}"]
 
 
 def _render_transport(name: str, protocol: str, pool_options: str) -> list[str]:
+    """Return the `transport http` block for a protocol, with `pool_options`.
+
+    For https, the Host header is kept and the replica's certificate is not verified.
+    """
     lines = ["transport http {", pool_options]
     if protocol == "https":
         lines.insert(0, "header_up Host {hostport}")
@@ -331,6 +358,11 @@ def _render_transport(name: str, protocol: str, pool_options: str) -> list[str]:
 def _render_proxy_options(
     protocol: str, settings: DomainSettings, program: CaddyProgram
 ) -> list[str]:
+    """Return the `reverse_proxy` options that this Caddy version supports.
+
+    They keep streams open through a reload, close h2c connections, and pass only the client's
+    address in X-Forwarded-For behind trusted proxies.
+    """
     lines = []
     if program.supports_stream_close_delay:
         lines.append("stream_close_delay 12h")

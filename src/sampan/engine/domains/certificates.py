@@ -70,6 +70,10 @@ class CertificateReader:
                 self._record_log_entry(msgspec.json.decode(line, type=_LogEntry))
 
     def _record_log_entry(self, entry: _LogEntry) -> None:
+        """Record a domain's failed order with its time, or clear the error after a success.
+
+        Cancelled orders are ignored. A challenge's error replaces "no solvers available".
+        """
         name = entry.identifier
         if entry.msg == "validating authorization":  # another kind of challenge may still pass
             self._challenge_errors[name] = entry.error
@@ -93,7 +97,12 @@ class CertificateReader:
         )
 
     def describe(self, name: str, site: DomainSite) -> CertificateState:
-        """Return the issuer, expiry and any error of the site's longest-valid certificate."""
+        """Return the issuer, expiry and any error of the site's longest-valid certificate.
+
+        A custom certificate takes precedence. An order's error is dropped during the first half of
+        the lifetime. Near the expiry, the error says that the file expires or the renewal is
+        overdue. A `.ts.net` domain without a certificate is told to supply files.
+        """
         custom_path = site.files.certificate if site.files else ""
         certificates = [
             certificate
@@ -139,6 +148,7 @@ class CertificateReader:
         return []
 
     def _load(self, path: str) -> x509.Certificate | None:
+        """Return the PEM certificate at a path in Caddy's directory; None if missing or invalid."""
         with suppress(ValueError):
             return x509.load_pem_x509_certificate(self._read(path))
         return None
@@ -160,13 +170,17 @@ def _strip_to_alnum(text: str) -> str:
 
 
 def explain_failure(error: str) -> str:
-    """Return the cause of an ACME failure in plain words, followed by the CA's message."""
+    """Return the cause of an ACME failure in plain words, with the CA's message in parentheses.
+
+    The message is cut at 300 characters, and stands alone if the cause is unknown.
+    """
     cause = next((text for marker, text in _CAUSES.items() if marker in error), "")
     detail = " ".join(error.partition(" - ")[2].split() or error.split())[:300]
     return f"{cause} ({detail})" if cause else detail
 
 
 def _get_issuer_name(leaf: x509.Certificate) -> str:
+    """Return the issuer's organization, else its common name, else "unnamed CA"."""
     kinds = (x509.NameOID.ORGANIZATION_NAME, x509.NameOID.COMMON_NAME)
     names = (
         str(attribute.value)

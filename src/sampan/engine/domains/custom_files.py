@@ -89,7 +89,8 @@ class CustomDomainFiles:
     def _index_intended_sites(self, path: Path) -> None:
         """Record the containers and domains after which a file or its subdirectory is named.
 
-        A whole Caddyfile is intended for every domain that it mentions.
+        A whole Caddyfile is intended for every domain that it mentions. Certificate files are
+        skipped.
         """
         suffix = path.suffix.lower()
         if suffix in _CERTIFICATE_SUFFIXES:
@@ -110,8 +111,9 @@ class CustomDomainFiles:
         """Return the files of the site `name`, and copy its certificate into Caddy's directory.
 
         `containers` are the names of the site's containers. Raises UnusableSnippet if the snippet
-        is ambiguous, misplaced or unreadable. For an unusable certificate, raises UnusableSnippet
-        if the site has a snippet, and InvalidArgument otherwise.
+        is ambiguous, misplaced or unreadable, or if `previous` had one and the directory is gone.
+        For an unusable certificate, raises UnusableSnippet if the site has a snippet, and
+        InvalidArgument otherwise.
         """
         if self._is_missing and previous and previous.snippet:  # its disk may not be mounted
             raise UnusableSnippet(
@@ -138,7 +140,10 @@ class CustomDomainFiles:
         return SiteFiles(snippet, copy, str(source or ""), str(chain or ""))
 
     def list_unused(self, names: Collection[str], mentions: str) -> list[str]:
-        """Return the files that belong to none of the domains, and that `mentions` doesn't name."""
+        """Return the files that belong to none of the domains, and that `mentions` doesn't name.
+
+        Only TLS files and possible snippets count, and no certificate files in subdirectories.
+        """
         used: set[Path] = set()
         for name in names:
             used.update(self._list_snippets(name))
@@ -158,6 +163,7 @@ class CustomDomainFiles:
         return str(path) in text or (path.parent != self._directory and f"{path.parent}/*" in text)
 
     def _list_snippets(self, name: str) -> list[Path]:
+        """Return the top-level `.caddy` files that are named after the domain, in any spelling."""
         return self._by_stem[name, _SNIPPET_SUFFIX]
 
     def _find_snippet(self, name: str) -> Path | None:
@@ -172,14 +178,16 @@ class CustomDomainFiles:
         return snippets[0] if snippets else None
 
     def _list_chains(self, name: str) -> list[Path]:
-        """Return the chains that cover the name, the best one last."""
+        """Return the chains that cover the name: wildcard, then exact, each by rising expiry."""
         wildcard = f"*.{name.partition('.')[2]}"
         return self._chains[wildcard] + self._chains[name]
 
     def _find_chain(self, name: str) -> Path | None:
         """Return the best certificate chain that covers the domain, or None.
 
-        Raises InvalidArgument if a chain file named after the domain is not a valid certificate.
+        A chain with a key file is preferred, then an exact name over a wildcard, then the latest
+        expiry. Without any, raises InvalidArgument if a chain file named after the domain is
+        invalid.
         """
         if chains := self._list_chains(name):
             # Certificate tools leave copies such as NAME.fullchain.crt, which have no key file.
@@ -191,6 +199,7 @@ class CustomDomainFiles:
         return None
 
     def _list_keys(self, chain: Path) -> list[Path]:
+        """Return the top-level `.key` files with the chain's stem, in any spelling."""
         return self._by_stem[_normalize_stem(chain.stem), _KEY_SUFFIX]
 
     def _find_key(self, chain: Path) -> Path:
@@ -215,7 +224,7 @@ class CustomDomainFiles:
 
 
 def _list_files(directory: Path, depth: int) -> list[Path]:
-    """Return the files in use, also those of subdirectories. Raises OSError."""
+    """Return the files in use, sorted, down to `depth` levels of subdirectories. Raises OSError."""
     files = []
     for path in sorted(filter(_is_in_use, directory.iterdir())):
         if not path.is_dir():
@@ -258,12 +267,14 @@ def _can_be_directives(path: Path) -> bool:
 
 
 def _load_leaf(path: Path) -> x509.Certificate | None:
+    """Return the first certificate of a PEM file; None if it is unreadable or invalid."""
     with suppress(InvalidArgument, ValueError):
         return x509.load_pem_x509_certificate(_read_text(path).encode())
     return None
 
 
 def _list_dns_names(leaf: x509.Certificate) -> list[str]:
+    """Return the certificate's DNS subject alternative names in lower case; empty without any."""
     with suppress(ValueError, x509.ExtensionNotFound):
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return [name.lower() for name in names.get_values_for_type(x509.DNSName)]

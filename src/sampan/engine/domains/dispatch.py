@@ -67,7 +67,10 @@ class Dispatch(ContainerOperation, kw_only=True):
         self._woken.set()
 
     async def run(self) -> None:
-        """Refresh the upstream pools periodically and on `wake`, until cancelled."""
+        """Refresh the upstream pools periodically and on `wake`, until cancelled.
+
+        Then close the socket and the waiting subrequests.
+        """
         try:
             while True:
                 self._woken.clear()
@@ -84,7 +87,11 @@ class Dispatch(ContainerOperation, kw_only=True):
                 writer.close()
 
     async def withdraw(self, identifier: ContainerId) -> None:
-        """Stop routing to a container before its stop signal; wait briefly if it was serving."""
+        """Stop routing to a container before its stop signal; wait briefly if it was serving.
+
+        Does nothing unless it runs and has a domain; during an update, its network owner's domain
+        counts. The withdrawal expires after `MAX_WAIT_S`.
+        """
         container = self.registry.find(identifier)
         if container is None or not container.state.pid:
             return
@@ -103,7 +110,10 @@ class Dispatch(ContainerOperation, kw_only=True):
             await asyncio.sleep(_WITHDRAW_GRACE_S)
 
     async def refresh(self) -> None:
-        """Write the current upstream pools; a failure is logged and retried."""
+        """Write the current upstream pools, and wake waiting requests.
+
+        An OSError is logged, and the next poll retries.
+        """
         async with self._refresh_lock:
             try:
                 await self._refresh()
@@ -139,9 +149,10 @@ class Dispatch(ContainerOperation, kw_only=True):
     def _collect_replicas(
         self, containers: Sequence[Container], stopping: set[int]
     ) -> dict[str, list[SiteReplica]]:
-        """Return each pool's replicas.
+        """Return each pool's replicas, by pool key.
 
-        Caches the listeners, so that a process that was seen listening isn't checked again. Blocks.
+        A public route also stays in its protected pool while that pool exists. Caches the
+        listeners, so that a process that was seen listening isn't checked again. Blocks.
         """
         listeners: set[_Listener] = set()
         sites: dict[str, list[SiteReplica]] = {}
@@ -174,6 +185,10 @@ class Dispatch(ContainerOperation, kw_only=True):
         listener: _Listener,
         trial_sharers: Sequence[Container],
     ) -> SiteReplica:
+        """Return the container's current state as a replica of the route. Blocks.
+
+        A stopping container is not listening, and an expected restart counts as starting.
+        """
         pid = container.state.pid
         address = find_upstream(container, route) if Path(f"/proc/{pid}").exists() else ""
         may_listen = bool(address) and pid not in stopping
@@ -190,6 +205,7 @@ class Dispatch(ContainerOperation, kw_only=True):
         )
 
     def _write_pools(self, pools: Mapping[str, UpstreamPool]) -> None:
+        """Write the changed pools; create Caddy's directory only if there are any. Blocks."""
         if pools:
             make_caddy_directory(self.directory)
         if self.directory.exists():
@@ -198,7 +214,7 @@ class Dispatch(ContainerOperation, kw_only=True):
     async def _handle_subrequest(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Respond to a Caddy subrequest once its request can proceed or has timed out.
+        """Respond with 204 to a Caddy subrequest once its request can proceed or has timed out.
 
         Closes the connection at once if too many requests are waiting.
         """
@@ -245,7 +261,11 @@ async def _skip_headers(reader: asyncio.StreamReader) -> None:
 def _choose_poll_interval_s(
     pool: UpstreamPool, replicas: Sequence[SiteReplica], now_ns: int
 ) -> float:
-    """Return the poll interval: how soon a pool may change without an event."""
+    """Return the poll interval: how soon a pool may change without an event.
+
+    It is fast while a recently started replica doesn't listen, and the retry interval while a
+    replica doesn't listen or is on trial, or an empty pool expects one. Otherwise it is idle.
+    """
     not_listening = [
         replica for replica in replicas if replica.address and not replica.is_listening
     ]
@@ -261,7 +281,10 @@ def _choose_poll_interval_s(
 
 
 def _bind(directory: Path) -> socket.socket:
-    """Bind the socket for Caddy's subrequests; its path may be too long for an address. Blocks."""
+    """Bind the socket for Caddy's subrequests, replacing an old one; only `nobody` can use it.
+
+    Works even if the path is too long for an address. Blocks.
+    """
     path = directory / WAITING_SOCKET
     path.unlink(missing_ok=True)
     sock = socket.socket(socket.AF_UNIX)

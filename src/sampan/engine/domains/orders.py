@@ -24,9 +24,11 @@ class OrderState(Struct, frozen=True):
     is_counted: bool = False  # the CA rejected it, which counts against the rate limits
 
     def is_pending(self, now: float) -> bool:
+        """Return whether the order was loaded under `MAX_ORDER_WAIT_S` ago, and hasn't failed."""
         return self.failed < self.loaded and 0 <= now - self.loaded < MAX_ORDER_WAIT_S
 
     def needs_backoff(self, now: float) -> bool:
+        """Return whether the CA has rejected the order since a load under `BACKOFF_S` ago."""
         return self.is_counted and self.failed >= self.loaded and 0 <= now - self.loaded < BACKOFF_S
 
 

@@ -110,9 +110,10 @@ class DomainProxy:
     ) -> None:
         """Start, reload or stop Caddy as needed; `force` reloads even without a change.
 
-        Writes guarded.json and served.json, switches the conntrack rule, and deletes unused
-        certificate copies. Updates `sites`, `problems` and `unused_files`. Raises SampanError and
-        OSError.
+        Without sites, Caddy is stopped. If Caddy rejects the change, the responsible sites fall
+        back and the load is repeated. Writes guarded.json and served.json, switches the conntrack
+        rule, and deletes unused certificate copies. Updates `sites`, `problems` and `unused_files`.
+        Raises SampanError and OSError.
         """
         stored = read_protected_paths(self._protected_file)
         self.protected_paths = plan_protected_paths(stored, containers)
@@ -175,7 +176,8 @@ class DomainProxy:
     def _load_sites(self, inputs: _ReconcileInputs, *, force: bool) -> None:
         """Load the valid sites into Caddy if they changed, and update served.json.
 
-        Restarts an upgraded Caddy. Sets `is_waiting` instead if the change waits for ACME orders.
+        Restarts an upgraded Caddy. Unless `force` is set, omits the domains that are backing off,
+        and only sets `is_waiting` if the change waits for ACME orders.
         """
         accepted = {}
         for name in self.sites:
@@ -307,6 +309,7 @@ class DomainProxy:
 
 
 def _render(sites: Sites, backing_off: set[str], inputs: _ReconcileInputs) -> str:
+    """Return the Caddyfile without the sites that are backing off."""
     active = {name: site for name, site in sites.items() if name not in backing_off}
     return render_caddyfile(active, inputs.settings, inputs.program)
 

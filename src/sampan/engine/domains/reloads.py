@@ -40,7 +40,8 @@ _Peer = tuple[int, str, int]  # the local port, and the client's address and por
 def holding_connections(directory: Path, uid: int) -> Iterator[None]:
     """Hold new connections during a Caddy reload, after draining the existing ones.
 
-    If the kernel doesn't support this, the reload proceeds anyway.
+    The hold ends after `_MAX_HOLD_S` at the latest. After the block, waits briefly for the old
+    listeners of `uid` to close. If the kernel doesn't support this, the reload proceeds anyway.
     """
     with ExitStack() as holders:
         old_listeners: set[TcpListener] = set()
@@ -68,7 +69,10 @@ def holding_connections(directory: Path, uid: int) -> Iterator[None]:
 
 
 def _drain_connections(directory: Path) -> None:
-    """Make Caddy close keep-alive connections; wait until the current ones close or go idle."""
+    """Make Caddy close keep-alive connections; wait until the current ones close or go idle.
+
+    Gives up after `_DRAIN_TIMEOUT_S`. The caller removes the `reloading` symlink.
+    """
     existing = _read_idle_times_s()
     link_to_process(directory, RELOADING_LINK, os.getpid())
 
@@ -92,6 +96,7 @@ def _read_idle_times_s() -> dict[_Peer, float]:
 
 
 def _list_listeners(uid: int) -> set[TcpListener]:
+    """Return the TCP listeners on the web ports that belong to the user `uid`."""
     listeners: set[TcpListener] = set()
     for port in WEB_PORTS:
         listeners.update(listener for listener in list_listeners(port) if listener.uid == uid)
@@ -99,6 +104,7 @@ def _list_listeners(uid: int) -> set[TcpListener]:
 
 
 def _wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
+    """Poll until `condition` holds or the timeout has passed, which is not an error."""
     deadline = time.monotonic() + timeout_s
     while not condition() and time.monotonic() < deadline:
         time.sleep(_POLL_INTERVAL_S)

@@ -37,7 +37,10 @@ class SiteReplica(Struct, frozen=True):
 
 
 def choose_pool(replicas: Sequence[SiteReplica], now_ns: int) -> UpstreamPool:
-    """Return a pool of the healthy replicas, or else of those that can respond at all. Pure."""
+    """Return a pool of the healthy replicas, or else of those that can respond at all. Pure.
+
+    Its wait time is the longest of the expected replicas, and 0 if none is expected.
+    """
     responsive = [replica for replica in replicas if _can_respond(replica, now_ns)]
     healthy = [replica for replica in responsive if _is_healthy(replica)]
     pids = {replica.address: replica.container.state.pid for replica in healthy or responsive}
@@ -58,6 +61,10 @@ def _may_reuse_connections(replicas: Sequence[SiteReplica]) -> bool:
 
 
 def _can_respond(replica: SiteReplica, now_ns: int) -> bool:
+    """Return whether a listening replica has an address, and isn't stopping, paused or on trial.
+
+    One that started over `MAX_WAIT_S` ago counts as listening, except in the host network.
+    """
     container = replica.container
     if not replica.address or replica.is_stopping or container.state.paused:
         return False
@@ -69,6 +76,7 @@ def _can_respond(replica: SiteReplica, now_ns: int) -> bool:
 
 
 def _is_healthy(replica: SiteReplica) -> bool:
+    """Return whether the replica listens, and is healthy or has no health check."""
     health = replica.container.state.health
     return replica.is_listening and (health is None or health.status == HEALTH_HEALTHY)
 
@@ -109,12 +117,16 @@ def is_served_by_successor(container: Container, port: int, sharers: Sequence[Co
 
 
 def is_recently_started(container: Container, now_ns: int) -> bool:
-    """Return whether a running container may still be getting ready."""
+    """Return whether the container started under `MAX_WAIT_S` ago, and may not be ready yet."""
     return abs(now_ns - container.state.started_ns) < MAX_WAIT_S * NANOS
 
 
 def is_expected(replica: SiteReplica, now_ns: int) -> bool:
-    """Return whether the container serves, or will serve without further user action."""
+    """Return whether the container serves, or will serve without further user action.
+
+    That includes a successor whose update continues, a start in progress and, unless a user stopped
+    it, a container created within 30 s or exited within 2 s.
+    """
     container = replica.container
     state = container.state
     if part := container.succession:
@@ -174,6 +186,7 @@ def _is_container_process(process: Path, container: Container) -> bool:
 
 
 def _list_open_files(process: Path) -> set[str]:
+    """Return the link targets of a process's file descriptors, such as `socket:[INODE]`."""
     files = set()
     for descriptor in (process / "fd").iterdir():
         with suppress(FileNotFoundError):  # it was closed

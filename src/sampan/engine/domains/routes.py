@@ -45,7 +45,7 @@ class DomainRoute(Struct, frozen=True):
 
 
 def list_routes(container: Container) -> list[DomainRoute]:
-    """Return the container's routes in label order; a copy of a container has no routes."""
+    """Return the container's routes in label order; none for one-offs and restore tests."""
     labels = container.control_labels
     if DOMAIN not in labels or not container.kind.has_domain:
         return []
@@ -58,7 +58,11 @@ def list_tcp_ports(config: ContainerConfig, host: HostSettings) -> list[int]:
 
 
 def read_routes(labels: Mapping[str, str], tcp_ports: Sequence[int]) -> list[DomainRoute]:
-    """Return the routes of a container with these labels, and these exposed or published ports."""
+    """Return the routes of a container with these labels, and these exposed or published ports.
+
+    The default port is the only TCP port, or else 80. An unknown protocol becomes the default, and
+    h2c has no keep-alive. An invalid domain label gives no routes.
+    """
     if DOMAIN not in labels:
         return []
     default_port = tcp_ports[0] if len(tcp_ports) == 1 else 80
@@ -83,7 +87,7 @@ def _read_login(text: str) -> str:
 
 
 def list_redirects(container: Container) -> dict[str, str]:
-    """Map each redirecting domain to its target, the container's first domain."""
+    """Map each redirecting domain to the container's first domain; empty for an invalid label."""
     text = container.control_labels.get(DOMAIN_REDIRECT)
     if text and (routes := list_routes(container)):
         with suppress(ValueError):  # older versions accepted any text

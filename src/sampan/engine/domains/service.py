@@ -87,7 +87,11 @@ class Domains(ContainerOperation, kw_only=True):
                 await self.workers.run(self.proxy.stop)
 
     async def describe(self) -> list[DomainView]:
-        """Reconcile Caddy, then return a row for each route, redirect and unused file."""
+        """Reconcile Caddy, then return a row for each route, redirect and unused file.
+
+        Also updates the problems, and probes each row over TLS. With an old Caddy, every row has a
+        notice. Wakes the reconciler if a change is waiting for ACME orders.
+        """
         async with self._apply_lock:
             await self._apply()
             certificates = await self._check_sites()
@@ -146,7 +150,10 @@ class Domains(ContainerOperation, kw_only=True):
                 raise Unavailable(f"Caddy hasn't loaded the new login: {self._failure}")
 
     async def list_unused_file_problems(self) -> list[ProblemFinding]:
-        """Return a problem for each unused file, which may be meant to restrict access."""
+        """Return a problem for each unused file, which may be meant to restrict access.
+
+        Waits for the first reconciliation.
+        """
         await self._has_applied.wait()
         advice = "name it DOMAIN.caddy, or remove it"
         return [
@@ -155,9 +162,10 @@ class Domains(ContainerOperation, kw_only=True):
         ]
 
     async def _apply(self) -> None:
-        """Reconcile Caddy once, and report a failure as a problem.
+        """Refresh the pools and reconcile Caddy once; a failure is logged and opens a problem.
 
-        The caller holds `_apply_lock`.
+        Success closes that problem, and those of removed sites are closed too. The caller holds
+        `_apply_lock`.
         """
         self._woken.clear()
         force = self._is_forced
@@ -185,7 +193,7 @@ class Domains(ContainerOperation, kw_only=True):
                 self._update_problem(f"{kind} {name}", "", "", "is no longer used")
 
     def _explain_port_conflict(self) -> str:
-        """Return a message if a container publishes one of Caddy's ports, or "".
+        """Return a message if Caddy isn't running and a container publishes its port, or "".
 
         No host process listens on such a port, so the port check cannot name the owner.
         """
@@ -212,6 +220,10 @@ class Domains(ContainerOperation, kw_only=True):
     def _list_rows(
         self, by_domain: ContainersByDomain, certificates: Mapping[str, CertificateState]
     ) -> list[DomainView]:
+        """Return the rows of all domains, sorted by domain, including those not yet served.
+
+        A failure of Caddy takes precedence over a site's own error.
+        """
         rows = []
         for name, members in sorted(by_domain.items()):
             site = self.proxy.sites.get(name) or plan_site(
@@ -235,7 +247,7 @@ class Domains(ContainerOperation, kw_only=True):
 
     @contextmanager
     def _watching_caddy(self) -> Iterator[None]:
-        """Wake the task when Caddy exits."""
+        """Wake the task if Caddy exits during the block, or has just exited."""
         try:
             pidfd = libc.pidfd_open(self.proxy.pid)
         except OSError:  # Caddy isn't running, or has just exited

@@ -38,13 +38,19 @@ class DomainSettings(Struct, frozen=True):
     trusted_proxies: str = ""  # space-separated networks
 
     def is_internal(self, name: str) -> bool:
-        """Return whether Caddy's own CA issues the domain's certificate."""
+        """Return whether Caddy's own CA issues the domain's certificate.
+
+        It does with `acme=internal`, and for .localhost, .internal, .local and .home.arpa.
+        """
         private = (".localhost", ".internal", ".local", ".home.arpa")
         return self.acme == INTERNAL_CA or f".{name}".endswith(private)
 
 
 def parse_settings(setting: Mapping[str, str], directory: str = "") -> DomainSettings:
-    """Parse the setting, with a default for its `directory`. Raises InvalidArgument."""
+    """Parse the setting; empty values mean the default, and `directory` is that of `folder`.
+
+    Raises InvalidArgument for an unknown key or a malformed value.
+    """
     for key, text in setting.items():
         if key not in _FORMATS:
             raise InvalidArgument(f"domains has no setting {key}: use one of {', '.join(_FORMATS)}")
@@ -57,6 +63,7 @@ def parse_settings(setting: Mapping[str, str], directory: str = "") -> DomainSet
 
 
 def _normalize_network(text: str) -> str:
+    """Return an address or network in CIDR form, or `private_ranges`. Raises InvalidArgument."""
     try:
         return text if text == _PRIVATE_RANGES else str(ip_network(text, strict=False))
     except ValueError as error:

@@ -73,6 +73,7 @@ def plan_sites(
 
 
 def _is_live(container: Container, starting: set[str]) -> bool:
+    """Return whether the container runs, or has never started and its project is in `starting`."""
     will_start = container.project in starting and not container.state.started_ns
     return bool(container.state.pid) or will_start
 
@@ -83,7 +84,11 @@ def plan_site(
     previous: DomainSite | None,
     protected: Sequence[GuardedPath],
 ) -> DomainSite:
-    """Return a domain's routes or redirect, for its running project or else its last project."""
+    """Return a domain's routes or redirect, for its running project or else its last project.
+
+    The labels of the highest `_rank` win, but any replica's login applies. Stored protected paths
+    remain as routes with their login.
+    """
     ranked = sorted(containers, key=_rank)
     project = ranked[-1].project
     if (
@@ -112,7 +117,10 @@ def plan_site(
 
 
 def _rank(container: Container) -> tuple[bool, bool]:
-    """Order containers so that the labels of the last one take precedence."""
+    """Return a sort key that puts running containers last, and visible ones after hidden ones.
+
+    The labels of the last container take precedence.
+    """
     return container.state.running, container.succession is None
 
 

@@ -27,7 +27,11 @@ class _Directive(Struct, frozen=True):
 
 
 def explain_bypassed_restriction(snippet: str, *, has_login: bool) -> str:
-    """Describe a line that defeats an access control, and its fix; return "" if there is none."""
+    """Describe a line that defeats an access control, and its fix; return "" if there is none.
+
+    It finds an IP restriction that a later `handle` or `route` block bypasses and, with
+    `has_login`, a `handle_errors` that replaces the password prompt.
+    """
     directives = _parse(snippet)
     ip_matchers = {
         directive.words[0]: _list_path_prefixes(directive)
@@ -72,6 +76,7 @@ def _list_path_prefixes(matcher: _Directive) -> list[str]:
 
 
 def _cut_at_wildcard(pattern: str) -> str:
+    """Return the literal start of a path pattern in lower case; "" unless it begins with `/`."""
     plain = _LITERAL_PREFIX.match(pattern)
     return plain[0].lower() if plain else ""
 
@@ -88,6 +93,10 @@ def _bypasses(block: _Directive, restriction: _Directive, prefixes: list[str]) -
 
 
 def _replaces_all_errors(directive: _Directive) -> bool:
+    """Return whether this is a `handle_errors` that redirects, proxies or sets a status.
+
+    One that is limited by status codes or a named matcher doesn't count.
+    """
     tokens = directive.words
     if tokens[:2] != ["handle_errors", "{"] or any(token.startswith("@") for token in tokens):
         return False
@@ -95,6 +104,7 @@ def _replaces_all_errors(directive: _Directive) -> bool:
 
 
 def _parse(snippet: str) -> list[_Directive]:
+    """Split a snippet into top-level directives with their line numbers, dropping comments."""
     directives: list[_Directive] = []
     line = 1
     depth = 0

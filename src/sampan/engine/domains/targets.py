@@ -100,7 +100,10 @@ def gains_login(container: Container, registry: ContainerRegistry) -> bool:
 
 
 def _check_labels(container: Container) -> None:
-    """Raise InvalidArgument for labels of domains that can't work together."""
+    """Raise InvalidArgument for labels of domains that can't work together.
+
+    That is a login or redirect without a domain, or a domain that is both served and redirected.
+    """
     labels = container.control_labels
     if not labels.get(DOMAIN):
         for label in (DOMAIN_LOGIN, DOMAIN_REDIRECT):
@@ -111,7 +114,11 @@ def _check_labels(container: Container) -> None:
 
 
 def _check_network_mode(container: Container) -> None:
-    """Raise InvalidArgument if Caddy can't run, or can't reach a container in its network mode."""
+    """Raise DomainUnreachable if Caddy can't run, or can't reach the container.
+
+    The causes are a rootless engine that can't bind port 80, `container:` network mode, and port 80
+    or 443 in the host network.
+    """
     mode = container.host.NetworkMode
     if read_privileges().is_rootless and int(read_sysctl(_UNPRIVILEGED_PORT_SYSCTL)) > WEB_PORTS[0]:
         reason = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
@@ -126,6 +133,10 @@ def _check_network_mode(container: Container) -> None:
 
 
 def _list_warnings(container: Container) -> list[str]:
+    """Return the warnings for a container with a domain.
+
+    They cover a missing Caddy, keep-alive with h2c, no restart policy, and an ambiguous port.
+    """
     warnings = []
     if not CADDY.find():
         warnings.append(f"label {DOMAIN} needs Caddy; {CADDY.hint()}")
@@ -144,7 +155,7 @@ def _list_warnings(container: Container) -> list[str]:
 
 
 def _list_port_warnings(container: Container) -> list[str]:
-    """Warn about each domain that defaults to port 80 although only other ports are exposed."""
+    """Warn about each domain without a port, if several ports are exposed and none is 80."""
     ports = list_tcp_ports(container.config, container.host)
     if len(ports) < 2 or WEB_PORTS[0] in ports:
         return []
@@ -192,7 +203,11 @@ class DomainTargets(ContainerFeature, kw_only=True):
         return container, warnings
 
     async def _check_login_not_misplaced(self, container: Container) -> None:
-        """Raise InvalidArgument for a login setting in a location where it has no effect."""
+        """Raise InvalidArgument for a login setting in a location where it has no effect.
+
+        Only a container with a domain and no login label is checked: its image, labels,
+        environment, annotations and Compose files. A timeout in reading those files is ignored.
+        """
         labels = container.control_labels
         if DOMAIN_LOGIN in labels or not list_routes(container):
             return
@@ -212,6 +227,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
             raise InvalidArgument(f"label {DOMAIN_LOGIN} protects nothing in {source}", hint=hint)
 
     def list_port_requests(self, container: Container) -> list[PortRequest]:
+        """Return a request for a slot on each route's loopback address."""
         return [
             PortRequest(
                 "tcp", route.port, derive_address(route.location), SLOTS[0], SLOTS[-1], is_slot=True
@@ -241,7 +257,9 @@ class DomainTargets(ContainerFeature, kw_only=True):
     def claim(self, container: Container) -> None:
         """Reserve a starting container's domains until `release`.
 
-        Raises Conflict if they clash with another container's, and DomainUnreachable.
+        Raises Conflict if another project's running container has one of them, if a redirect
+        conflicts, or if two addresses collide. Raises DomainUnreachable for an unsuitable network
+        mode.
         """
         if not (names := list_domain_names(container)):
             return
@@ -270,7 +288,10 @@ class DomainTaken(Conflict):
 
 
 def _check_can_share_domain(name: str, container: Container, other: Container) -> None:
-    """Raise Conflict if two running containers can't both have this domain."""
+    """Raise Conflict if two running containers can't both have this domain.
+
+    They must be in the same project, and have the same redirect or the same service.
+    """
     if other.project != container.project:
         raise DomainTaken(name, other)
     has_same_redirect = list_redirects(other).get(name) == list_redirects(container).get(name)

@@ -64,7 +64,10 @@ def make_readable_directory(path: Path) -> None:
 
 
 def _write_pool(directory: Path, pool: UpstreamPool) -> None:
-    """Update one pool's symlinks, adding the new replicas before removing the old ones."""
+    """Update one pool's symlinks, adding the new replicas before removing the old ones.
+
+    Also maintains `pooled` and `closed`, as the module docstring describes.
+    """
     if not pool.keepalive:
         (directory / POOLED_LINK).unlink(missing_ok=True)
     for path in (directory, directory / ALL_DIR, directory / ONLY_DIR, directory / _EACH_DIR):
@@ -99,7 +102,10 @@ def _remove_others(directory: Path, keep_names: Collection[str]) -> None:
 
 
 def link_to_process(directory: Path, name: str, pid: int) -> None:
-    """Create a symlink that resolves to a file only while the process is alive."""
+    """Create or replace a symlink that resolves to a file only while the process is alive.
+
+    If /proc is mounted with `hidepid`, it always resolves.
+    """
     _replace_symlink(directory, name, _choose_liveness_path(pid))
 
 

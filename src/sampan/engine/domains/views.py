@@ -75,6 +75,11 @@ def describe_site(
 def _describe_route(
     row: DomainView, route: SiteRoute, containers: Sequence[Container]
 ) -> DomainView:
+    """Return the site's row with a route's path, login and running targets. Blocks.
+
+    Unless the row has an error, it gets one if the route is not served, or if the container that
+    set its login is gone.
+    """
     location = row.Name + route.path
     members = _list_members(location, containers)
     running = [member for member in members if member[0].state.pid]
@@ -101,6 +106,7 @@ def _describe_route(
 
 
 def _list_members(location: str, containers: Sequence[Container]) -> list[_Member]:
+    """Return each container's route at `location`, sorted by container name."""
     members: list[_Member] = []
     for container in sorted(containers, key=attrgetter("name")):
         members += [
@@ -110,6 +116,7 @@ def _list_members(location: str, containers: Sequence[Container]) -> list[_Membe
 
 
 def _explain_not_serving(running: Sequence[_Member]) -> str:
+    """Return an error if there is no member, or for the first that doesn't listen; else ""."""
     for container, route in running:
         if not is_listening(container, route.port):
             return (

@@ -41,7 +41,11 @@ class _ConfigEditor:
         self._cmd_set = False
 
     def apply(self, instruction: kinds.Instruction) -> None:
-        """Apply one Dockerfile instruction to the image config."""
+        """Apply one Dockerfile instruction to the image config, expanding variables.
+
+        ENTRYPOINT clears the command unless a change has set CMD, and a relative WORKDIR extends
+        the current one. Raises InvalidArgument for an invalid signal or port.
+        """
         match instruction:
             case kinds.Cmd():
                 self._set(Cmd=self._to_argv(instruction.command))
@@ -102,4 +106,5 @@ class _ConfigEditor:
         return {self._expand(name): self._expand(value) for name, value in pairs}
 
     def _to_argv(self, command: kinds.ProgramLine) -> list[str]:
+        """Return a command's arguments, with the config's shell for shell form; [] if empty."""
         return command.argv(tuple(self.config.Shell or DEFAULT_SHELL)) if command.words else []

@@ -86,7 +86,11 @@ class ContainerCommit(StoreUser, kw_only=True):
 
 
 def merge_configs(requested: ImageRunConfig, container: ImageRunConfig) -> ImageRunConfig:
-    """Merge a requested config with the container's config; requested values take precedence."""
+    """Merge a requested config with the container's config; requested values take precedence.
+
+    Environment, labels, ports, volumes and health check merge by key. A requested entrypoint hides
+    the container's command.
+    """
 
     def pick(name: str) -> Any:  # a field of either config
         return getattr(requested, name) or getattr(container, name)

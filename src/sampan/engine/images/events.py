@@ -18,7 +18,7 @@ class ImageEvents:
         self._log.publish("image", action, image.id, {**labels, "name": name})
 
     def publish_transfer(self, action: str, reference: Reference, image: Image | None) -> None:
-        """Publish pull or push for a name."""
+        """Publish pull or push; the actor is the reference, and `name` is it without a tag."""
         labels = (image.spec.config.Labels or {}) if image is not None else {}
         attributes = {**labels, "name": reference.familiar_name}
         self._log.publish("image", action, reference.familiar, attributes)

@@ -47,7 +47,7 @@ class ImageInspector(StoreUser, kw_only=True):
     ) -> list[AttestationStatement]:
         """Return an image's attestations for a platform, of `types` if any are given.
 
-        Raises NoSuchImage, PlatformMismatch.
+        With `statements`, each includes its content. Raises NoSuchImage, PlatformMismatch.
         """
         return await self.workers.run(self._list_attestations, name, platform, types, statements)
 
@@ -73,6 +73,10 @@ class ImageInspector(StoreUser, kw_only=True):
         return await self.workers.run(self._list_history, name, platform)
 
     def _inspect(self, name: str, platform: Platform | None, manifests: bool) -> ImageInspect:
+        """Build the `inspect` response. Blocks.
+
+        An image without repository digests shows those of its index.
+        """
         named_image = self.images.resolve_named(name, platform)
         image = named_image.image
         spec = named_image.image.spec
@@ -122,6 +126,10 @@ class ImageInspector(StoreUser, kw_only=True):
         return data
 
     def _list_history(self, name: str, platform: Platform | None) -> list[HistoryItem]:
+        """Return the image's steps, newest first, with their layer sizes. Blocks.
+
+        Steps without a local image have the id `<missing>`.
+        """
         image = self.images.resolve(name, platform)
         chains = iter(list_chain_ids(image.spec))
         steps: list[HistoryItem] = []

@@ -50,7 +50,10 @@ class LocalLayerFinder(StoreUser, kw_only=True):
     def _find_blob(
         self, chain: ChainId, layer: Descriptor, depth: int, lease: Lease
     ) -> Descriptor | None:
-        """Return the layer's blob if stored, else another image's blob of the same chain."""
+        """Return the layer's blob if stored, else another image's of the same chain, or None.
+
+        The other image's blob is added to `lease`.
+        """
         if self.content.has(layer.digest):
             return layer
         other = self._find_in_other_images(chain, depth)

@@ -58,7 +58,11 @@ class ImageListing(StoreUser, kw_only=True):
         manifests: bool = False,
         identity: bool = False,
     ) -> Summaries:
-        """Return the matching images, newest first. Raises InvalidFilter, NoSuchImage."""
+        """Return the matching images, newest first.
+
+        `shared_size`, `containers` and `manifests` fill in those fields; `identity` needs
+        `manifests`. Raises InvalidFilter, NoSuchImage.
+        """
         filters = filters or Filters()
         filters.check_keys(FILTERS)
         summaries, listed = await self.workers.run(self._list, all_, filters)
@@ -84,6 +88,7 @@ class ImageListing(StoreUser, kw_only=True):
     def _add_manifests(
         self, summaries: Summaries, listed: ListedImages, identity: bool
     ) -> Summaries:
+        """Return the summaries with descriptor and manifests; `Size` becomes their total."""
         views = self.platforms
         roots = self.images.root_manifests
         named_images = [
@@ -159,7 +164,11 @@ def compile_filters(images: ImageStore, filters: Filters) -> Callable[[Image], b
 def _select_names(
     image: Image, tags_by_image: NamesByImage, digests_by_image: NamesByImage, filters: Filters
 ) -> ListedImage | None:
-    """Return the image with the names to show; None if the name filters exclude it."""
+    """Return the image with the names to show; None if the name filters exclude it.
+
+    `reference` keeps only the matching names. `dangling=true` excludes tagged images, and
+    `dangling=false` images without a tag or digest.
+    """
     patterns = filters.get("reference")
     references = tags_by_image.get(image.id, [])
     digests = digests_by_image.get(image.id, [])
@@ -180,6 +189,7 @@ def _select_names(
 
 
 def summarize(item: ListedImage) -> ImageSummary:
+    """Return an image's row; `Size` includes its other platforms."""
     image = item.image
     return ImageSummary(
         Created=image.created_ns // NANOS,
@@ -230,7 +240,7 @@ def matches_pattern(pattern: str, reference: Reference) -> bool:
 
 @lru_cache(maxsize=64)
 def _compile_glob(pattern: str) -> Matcher:
-    """Compile a `reference` filter's glob pattern to a matcher."""
+    """Compile a Go path.Match pattern to a matcher. Raises BadReferencePattern."""
     parts: list[str] = []
     position = 0
     while position < len(pattern):
@@ -254,7 +264,10 @@ def _compile_glob(pattern: str) -> Matcher:
 
 
 def _parse_class(pattern: str, position: int) -> tuple[str, int]:
-    """Parse the class after a `[`; return it as a regular expression, and its end."""
+    """Parse the class after a `[`; return it as a regular expression, and its end.
+
+    Raises BadReferencePattern if it is empty or unterminated, or has a reversed range.
+    """
     negated = pattern[position : position + 1] == "^"
     position += negated
     ranges: list[str] = []
@@ -270,7 +283,10 @@ def _parse_class(pattern: str, position: int) -> tuple[str, int]:
 
 
 def _parse_class_member(pattern: str, position: int) -> tuple[str, int]:
-    """Read one character of a glob's `[...]` class; return it and the next position."""
+    """Read one character, possibly escaped, of a glob's class; return it and the next position.
+
+    Raises BadReferencePattern at the pattern's end, and for an unescaped `-` or `]`.
+    """
     if pattern[position : position + 1] in {"", "-", "]"}:
         raise BadReferencePattern
     if pattern[position] == "\\":

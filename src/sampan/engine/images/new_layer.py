@@ -100,7 +100,11 @@ class LayerAdder(StoreUser, kw_only=True):
         entry: History,
         lease: Lease,
     ) -> Image:
-        """Commit the ingested layer on top of `parent`, and store the resulting image."""
+        """Commit the ingested layer on top of `parent`, and store the resulting image. Blocks.
+
+        `entry` is appended to the parent's history. The stage is dropped in any case. Only an image
+        with a parent counts as built here.
+        """
         parent_diff_ids = parent.spec.rootfs.diff_ids if parent is not None else ()
         diff_ids = (*parent_diff_ids, layer.diff_id)
         chains = compute_chain_ids(diff_ids)

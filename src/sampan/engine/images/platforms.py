@@ -54,6 +54,7 @@ class PlatformViews(StoreUser, kw_only=True):
         ]
 
     def _list_manifests(self, named_image: NamedImage) -> list[ManifestSummary]:
+        """Summarize each entry of the image's index, or its one manifest if it has no index."""
         roots = self.images.root_manifests
         document = None if named_image.top is None else roots.find_document(named_image.top)
         if not isinstance(document, Index):
@@ -101,7 +102,11 @@ class PlatformViews(StoreUser, kw_only=True):
             raise DataLoss(f"statement {statement.blob.digest}: {error}") from error
 
     def _describe_entry(self, entry: Descriptor, member: Digest | None) -> ManifestSummary:
-        """Summarize an index entry; `member` is the id of its image, if stored locally."""
+        """Summarize an index entry; `member` is the id of its image, if stored locally.
+
+        Otherwise it is an attestation or an absent image: its size counts the stored blobs, and it
+        is available only if all are stored.
+        """
         if member is not None:
             return self._describe_image(entry, self.images.get(member))
         subject = find_subject(entry)
@@ -119,6 +124,10 @@ class PlatformViews(StoreUser, kw_only=True):
         )
 
     def _describe_image(self, manifest: Descriptor | None, image: Image) -> ManifestSummary:
+        """Summarize a local image, with its containers; without a manifest, its config stands in.
+
+        `Content` is the size of manifest and layer blobs, and `Total` adds the unpacked size.
+        """
         descriptor = manifest or _describe_config(image)
         content_bytes = descriptor.size + sum(layer.size for layer in image.layers)
         return ManifestSummary(

@@ -40,7 +40,10 @@ def make_heading(text: str, row: str) -> Progress:
 
 
 def make_bar(text: str, row: str, current: int, total: int) -> Progress:
-    """Build the message that draws a progress bar in the row with the id `row`."""
+    """Build the message that draws a progress bar in the row with the id `row`.
+
+    A `total` of 0 or less is unknown, and is omitted.
+    """
     detail = {"current": current, "total": total} if total > 0 else {"current": current}
     return {
         "status": text,
@@ -61,7 +64,10 @@ def make_aux(value: Any) -> Progress:
 
 
 def render_bar(current: int, total: int) -> str:
-    """Draw a bar such as `[=====>     ]  36.35kB/1.982MB`."""
+    """Draw a bar such as `[=====>     ]  36.35kB/1.982MB`.
+
+    Without a total, only the current size is shown. A total below `current` is omitted.
+    """
     if total <= 0:
         return f"{format_human_size(current):>8}"
     filled = min(current * 100 // total // 2, _BAR_WIDTH)
@@ -93,6 +99,7 @@ class ProgressQueue:
         self._count = 0
 
     def put(self, item: Progress) -> None:
+        """Queue a message at the end; a bar first removes the queued bar of its row."""
         self._count += 1
         key: object = self._count
         if item.get("progressDetail") and "id" in item:

@@ -31,7 +31,8 @@ class ImagePruner(StoreUser, kw_only=True):
     async def prune(self, filters: Filters | None = None) -> ImagesPruned:
         """Remove matching unused images, collect garbage and publish the "prune" event.
 
-        Skips images with conflicts. Raises InvalidArgument for a bad filter.
+        Only untagged images match, unless `dangling=false`. Parents that become unused go too.
+        Skips retained images and images with conflicts. Raises InvalidArgument for a bad filter.
         """
         filters = filters or Filters()
         filters.check_keys(FILTERS)
@@ -75,6 +76,11 @@ class ImagePruner(StoreUser, kw_only=True):
         return await self.workers.run(self._list_prunable_names, unused, dangling)
 
     def _list_prunable_names(self, unused: Sequence[Image], dangling: bool) -> list[str]:
+        """Return the sorted tags, then the sorted short ids of untagged images, to be pruned.
+
+        With `dangling`, tagged images remain. An untagged image remains if one of its children
+        does.
+        """
         tags = {
             image.id: [name.familiar for name in self.images.list_names(image.id) if name.tag]
             for image in unused

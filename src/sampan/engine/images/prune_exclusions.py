@@ -29,11 +29,12 @@ class PruneExclusions(StoreUser, kw_only=True):
         return await self.list_needed() | await self.workers.run(self._list_build_steps)
 
     async def list_needed(self) -> set[str]:
-        """Return the ids of the images that jobs and rollbacks need."""
+        """Return the ids of the images that jobs, swarm services and rollbacks need."""
         inputs = self.list_swarm_images(), self.map_replaced(), self.users.list_used()
         return await self.workers.run(self._select_retained, *inputs)
 
     def _list_build_steps(self) -> set[str]:
+        """Return the ids of the build cache's images that no listing shows. Blocks."""
         return set(self.list_cached()) - self.images.uses.list_visible()
 
     def _select_retained(

@@ -121,7 +121,11 @@ class ImageRemover(StoreUser, kw_only=True):
     async def _remove_platform(
         self, name: str, platform: Platform, removal: RemovalReport, *, force: bool
     ) -> None:
-        """Remove one platform of an image; with the last one remove the names too."""
+        """Remove one platform of an image; with the last one remove the names too.
+
+        Adds to `removal`. Raises ImageInUse if a container uses the platform's image; `force`
+        overrides a stopped one.
+        """
         named_image = await self.workers.run(self.images.resolve_named, name, platform)
         others = await self.workers.run(self.images.list_other_platforms, named_image)
         if named_image.top is None or not others:
@@ -133,7 +137,10 @@ class ImageRemover(StoreUser, kw_only=True):
         await self._delete_unnamed([named_image.image], removal, force=force)
 
     async def remove_without_gc(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
-        """Remove a name or image, leaving the freeing of space to a later `collect`."""
+        """Remove a name or image, leaving the freeing of space to a later `collect`.
+
+        Raises InvalidArgument for an empty name, and the errors of `remove`.
+        """
         if not name:
             raise InvalidArgument("image name cannot be blank")
         async with self._removal_lock():
@@ -160,7 +167,10 @@ class ImageRemover(StoreUser, kw_only=True):
     def _delete_batch(
         self, images: Sequence[Image], *, untagged: bool
     ) -> list[tuple[RemovalResult, ReleasedLayers]]:
-        """Remove images in bulk; return each one's outcome and the layers that it freed."""
+        """Remove images in bulk; return each one's outcome and the layers that it freed.
+
+        The trash first retains those that it needs. The result ends where `remove_many` stops.
+        """
         removed_ids = [
             image.id for image in images if not (untagged and self.images.list_tags(image.id))
         ]
@@ -172,6 +182,7 @@ class ImageRemover(StoreUser, kw_only=True):
         return [(outcome, layers.get(image.id, ReleasedLayers())) for image, outcome in results]
 
     async def _remove(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
+        """Untag and delete an image and its unnamed other platforms. The caller holds the lock."""
         named_image = await self.workers.run(self.images.resolve_named, name)
         others = await self.workers.run(self.images.list_other_platforms, named_image)
         removal = await self._untag_and_delete(name, named_image.image, others, force, no_prune)
@@ -189,7 +200,11 @@ class ImageRemover(StoreUser, kw_only=True):
     async def _untag_and_delete(
         self, name: str, image: Image, others: Sequence[Image], force: bool, no_prune: bool
     ) -> RemovalReport:
-        """Untag the image as `name` specifies, and delete it if it has no other name."""
+        """Untag the image as `name` specifies, and delete it if it has no other name.
+
+        By name, only ReferenceInUse is raised: without `force`, for the last tag of an image that a
+        container uses. By id, all names are removed, and conflicts raise ImageInUse.
+        """
         removal = RemovalReport()
         by_name = await self.workers.run(self._is_name, name)
         names = await self._list_names(image)
@@ -211,9 +226,9 @@ class ImageRemover(StoreUser, kw_only=True):
     async def _delete(
         self, image: Image, removal: RemovalReport, *, force: bool, no_prune: bool, quiet: bool
     ) -> None:
-        """Delete the image, then its unnamed parents.
+        """Remove the image's names and delete it, then its unnamed parents unless `no_prune`.
 
-        With `quiet`, a conflict only skips the deletion.
+        Raises ImageInUse for a conflict. With `quiet`, the image is only released instead.
         """
         names = await self._list_names(image)
         try:
@@ -247,6 +262,7 @@ class ImageRemover(StoreUser, kw_only=True):
         self._report_deleted(image, await self.workers.run(self._delete_record, image), removal)
 
     def _report_deleted(self, image: Image, layers: ReleasedLayers, removal: RemovalReport) -> None:
+        """Publish "delete", and add the image, its layers and their size to `removal`."""
         self.events.publish_delete(image.id)
         removal.records.append(DeleteItem(Deleted=image.id))
         removal.records += [DeleteItem(Deleted=chain) for chain in layers.chains]
@@ -294,10 +310,12 @@ class ImageRemover(StoreUser, kw_only=True):
                 await self._untag(image, other, removal)
 
     async def _untag(self, image: Image, reference: Reference, removal: RemovalReport) -> None:
+        """Remove one name, publish "untag", and add it to `removal`."""
         await self.workers.run(self.images.untag, reference)
         self._report_untagged(image, reference, removal)
 
     def _report_untagged(self, image: Image, reference: Reference, removal: RemovalReport) -> None:
+        """Publish "untag" with the image's id as the name, and add the reference to `removal`."""
         self.events.publish_named("untag", image, image.id)
         removal.records.append(DeleteItem(Untagged=reference.familiar))
 
@@ -312,6 +330,7 @@ class ImageRemover(StoreUser, kw_only=True):
                 raise ReferenceInUse(name=name, container_id=user.container_id, image=image.id)
 
     async def _check_children(self, image: Image) -> None:
+        """Raise ImageInUse, which `force` cannot override, if the image has child images."""
         if await self.workers.run(self.images.has_children, image.id):
             raise ImageInUse(image=image.id, hard=True, reason="image has dependent child images")
 

@@ -35,7 +35,10 @@ class Tagger:
 
 
 def parse_new_name(repo: str, tag: str = "") -> Reference:
-    """Parse a new image name, with `latest` as default tag. Raises InvalidArgument."""
+    """Parse a new image name; `tag` overrides the one in `repo`, and the default is `latest`.
+
+    Raises InvalidArgument for an invalid name, a digest, or the name `sha256`.
+    """
     reference = parse_reference(repo)
     if reference.digest is not None:
         raise InvalidArgument("refusing to create a tag with a digest reference")

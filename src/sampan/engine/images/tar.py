@@ -64,7 +64,11 @@ class Importer(StoreUser, kw_only=True):
         message: str = "",
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
-        """Create a one-layer image from a file system archive; yield only its ID as progress."""
+        """Create a one-layer image from a file system archive; yield only its ID as progress.
+
+        Names the image if `repo` is given, and publishes "import". Raises InvalidArgument and
+        StorageFailed.
+        """
         plan = _plan_import(
             "-", repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
@@ -81,7 +85,11 @@ class Importer(StoreUser, kw_only=True):
         message: str = "",
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
-        """Create a one-layer image from the file system archive at a URL, yielding progress."""
+        """Create a one-layer image from the file system archive at a URL, as `import_` does.
+
+        Yields "Downloading from", "Importing" bars and the image's ID. Also raises the errors of
+        `RemoteArchives.open`.
+        """
         plan = _plan_import(
             source, repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
@@ -98,7 +106,10 @@ class Importer(StoreUser, kw_only=True):
                 yield {key: value for key, value in item.items() if value != "" or key != "id"}
 
     async def _store(self, chunks: AsyncIterator[bytes], plan: _ImportPlan) -> Image:
-        """Store a tar stream as an image of one layer, name it, and publish "import"."""
+        """Store a tar stream as an image of one layer, name it, and publish "import".
+
+        Raises StorageFailed for an OSError.
+        """
         try:
             image = await LayerAdder(**self.stores).create_from_stream(
                 chunks, plan.spec, plan.entry
@@ -215,7 +226,10 @@ class Saver(StoreUser, kw_only=True):
         ] or [named_image]
 
     def _resolve_one(self, name: str) -> list[tuple[NamedImage, Reference | None]]:
-        """Return the images that a name refers to: without a tag, all tags of its repository."""
+        """Return the images that a name refers to: without a tag, all tags of its repository.
+
+        Each comes with its tag, or None if it was named by id or digest. Raises NoSuchImage.
+        """
         try:
             reference = parse_reference(name)
         except (InvalidReference, IdentifierAsName):
@@ -273,7 +287,11 @@ def _plan_import(
     message: str,
     platform: Platform | None,
 ) -> _ImportPlan:
-    """Build the config, history entry and name of the image that an import creates."""
+    """Build the config, history entry and name of the image that an import creates.
+
+    The defaults are the host's platform and the comment "Imported from SOURCE", without
+    credentials. Raises InvalidArgument for a bad name or change, or an OS other than Linux.
+    """
     reference = _parse_import_name(repo, tag) if repo else None
     target = platform or host_platform()
     if target.os != "linux":
@@ -292,7 +310,10 @@ def _plan_import(
 
 
 def _parse_import_name(repo: str, tag: str) -> Reference:
-    """Parse the name for an imported image; refuse a digest."""
+    """Parse an imported image's name as `parse_new_name` does.
+
+    Raises InvalidArgument for a digest.
+    """
     reference = parse_reference(repo)
     if reference.digest is not None:
         raise InvalidArgument("cannot import digest reference")
@@ -300,7 +321,10 @@ def _parse_import_name(repo: str, tag: str) -> Reference:
 
 
 def _describe_loaded(loaded: LoadedImage) -> list[str]:
-    """Return the lines that `load` prints for an image, with the names it took over."""
+    """Return the lines that `load` prints for an image: the names it took over, then each name.
+
+    An image without names gets only "Loaded image ID".
+    """
     lines = [
         f"The image {reference.familiar} already exists, renaming the old one with ID {old_id} "
         "to empty string\n"

@@ -58,7 +58,7 @@ class JobDependencies(ContainerOperation, kw_only=True):
     remover: Remover
 
     async def remove_container(self, identifier: str) -> None:
-        """Force-remove a run's container and its anonymous volumes, if it exists."""
+        """Force-remove a run's container and its anonymous volumes, unless gone or in removal."""
         if identifier:
             with suppress(NotFound, Conflict):  # another caller is removing it
                 await self.remover.remove(identifier, force=True, volumes=True)
@@ -95,6 +95,7 @@ class JobRunner:
 
     @property
     def is_running(self) -> bool:
+        """Return whether the latest run is pending or running."""
         return self.run.state in {jobs.PENDING, jobs.RUNNING}
 
     def find_due(self, after_ns: int) -> int:
@@ -103,6 +104,7 @@ class JobRunner:
         return self._deps.find_next(schedule.cron, schedule.timezone, after_ns) if schedule else 0
 
     async def wait_until(self, is_met: Callable[[], object]) -> None:
+        """Wait until `is_met` is true; it is checked after each commit, and after the removal."""
         while not is_met():
             await self._changed.wait()
 
@@ -162,6 +164,10 @@ class JobRunner:
             return self.run.id if self.is_running else ""
 
     async def _commit_new_run(self, cause: RunCause, due_ns: int) -> None:
+        """Commit a pending run with the next iteration number; `due_ns` is the next due time.
+
+        Clears the previous run's ending. The caller holds the lock.
+        """
         run = JobRun(
             id=random_id(),
             job_id=self.job.id,
@@ -175,7 +181,10 @@ class JobRunner:
         await self._commit(JobRecord(self.job), latest_run=run, next_fire_at_nano=due_ns)
 
     async def _commit(self, record: JobRecord, **changes: Any) -> None:
-        """Save the record with these job changes, and wake waiters. The caller holds the lock."""
+        """Save the record with these job changes and a new update time, and wake waiters.
+
+        The caller holds the lock.
+        """
         job = replace(record.job, updated_at_nano=self._deps.clock.now_ns(), **changes)
         record = replace(record, job=job)
         await self._deps.workers.run(self._deps.store.save, record)
@@ -207,7 +216,11 @@ class JobRunner:
                 await self._deps.clock.sleep(RETRY_DELAY_NS)
 
     async def _fire_when_due(self) -> None:
-        """Begin a scheduled run if one is due; otherwise sleep until the next check."""
+        """Begin a scheduled run if one is due; otherwise sleep until the next check.
+
+        First commits a due time that was corrected for a clock change. No run begins during
+        shutdown.
+        """
         async with self._lock:
             now_ns = self._deps.clock.now_ns()
             if self.is_running or self.record.removal:
@@ -244,6 +257,7 @@ class JobRunner:
                 wait.cancel()
 
     async def _advance_run(self) -> None:
+        """Finalize the run if it has finished, launch it if it is pending, or else watch it."""
         if self.run.finished_at_nano:
             await self._finalize_run()
         elif self.run.state == jobs.PENDING:
@@ -252,9 +266,10 @@ class JobRunner:
             await self._watch()
 
     async def _launch(self) -> None:
-        """Create and start the run's container.
+        """Create and start the container `job-NAME-ITERATION-ID`, and commit the run as running.
 
-        No run is launched twice. A failure is committed as the run's outcome.
+        No run is launched twice, or after it was cancelled. A failure is committed as the run's
+        outcome.
         """
         deps = self._deps
         run = self.run
@@ -287,7 +302,11 @@ class JobRunner:
             await self._commit(self.record, latest_run=replace(run, state=jobs.RUNNING))
 
     async def _watch(self) -> None:
-        """Act on the state of the run's container: record its exit, stop it, or wait."""
+        """Act on the state of the run's container: record its exit, stop it, or wait.
+
+        A removed container fails the run. An expired timeout is committed as the ending, and any
+        ending stops the container. While waiting, reports a run that delays the next one.
+        """
         deps = self._deps
         identifier = ContainerId(self.run.container_id)
         container = deps.registry.find(identifier)
@@ -318,7 +337,10 @@ class JobRunner:
             await self._sleep(sleep_ns, deps.live.wait_for_exit(identifier))
 
     async def _commit_outcome(self, ending: str, finished_ns: int = 0, **outcome: Any) -> None:
-        """Commit the run's outcome, so that its container is no longer needed."""
+        """Commit the run's finish time (0: now) and `outcome`; an earlier ending takes precedence.
+
+        The run's container is then no longer needed.
+        """
         async with self._lock:
             finished_ns = finished_ns or self._deps.clock.now_ns()
             run = replace(self.run, finished_at_nano=finished_ns, **outcome)
@@ -326,7 +348,10 @@ class JobRunner:
             await self._commit(record, latest_run=run)
 
     async def _finalize_run(self) -> None:
-        """Report the outcome, prune containers and runs by the spec, and commit the final state."""
+        """Report the outcome, prune containers and runs by the spec, and commit the final state.
+
+        A due time that passed during the run is skipped, unless the concurrency policy is `queue`.
+        """
         spec = self.spec
         ending = self.record.ending
         self._report_outcome(ending)
@@ -358,6 +383,7 @@ class JobRunner:
             self._report("open", what="was skipped", detail=detail)
 
     def _report(self, action: str, **attributes: str) -> None:
+        """Send the recorder a job note, adding the job's alerts label and the run's container."""
         labels = codec.decode(self.spec.container_spec, CreateRequest).Labels
         attributes["alerts"] = read_labels({**self.spec.labels, **(labels or {})}).get(ALERTS, "")
         attributes["container"] = self.run.container_id
@@ -375,7 +401,11 @@ class JobRunner:
             self._report("close" if ending == jobs.SUCCEEDED else "open", **attributes)
 
     async def _delete_job(self) -> None:
-        """Delete the job, its runs as requested, and the oldest histories of removed jobs."""
+        """Delete the job, its runs as requested, and the oldest histories of removed jobs.
+
+        Also closes the job's problem, records the removal of a project's scheduled job for `undo`,
+        and wakes the waiters.
+        """
         deps = self._deps
         store = self._deps.store
         deps.events.record_note("job", "close", self.job.name, what="was removed")

@@ -66,7 +66,10 @@ class JobService:
             self._start_runner(runner)
 
     async def serve(self, stream: GrpcStream) -> None:
-        """Handle one gRPC call. Only `Wait` is cancelled when its client disconnects."""
+        """Handle one gRPC call. Only `Wait` is cancelled when its client disconnects.
+
+        An unknown method fails with UNIMPLEMENTED, and a Conflict with FAILED_PRECONDITION.
+        """
         name = stream.headers[":path"].removeprefix(jobs.JOBS_SERVICE)
         if name not in self._methods:
             raise make_call_error(Code.UNIMPLEMENTED, f"unknown method {name} for jobs")
@@ -101,7 +104,11 @@ class JobService:
         return RunReply(await runner.begin_run(reschedule=request.reschedule))
 
     async def create_and_run(self, request: jobs.NewJob) -> jobs.JobCreatedAndRun:
-        """Create a manual job if needed, and begin a run. Raises InvalidArgument for a schedule."""
+        """Create a manual job if needed, and begin a run.
+
+        Without a spec the job must exist; without a name, one is generated. Raises InvalidArgument
+        for a schedule, NoSuchJob, AlreadyExists (another spec) and Conflict (running).
+        """
         spec = request.spec or self._get(request.name).spec
         if spec.trigger and spec.trigger.schedule:
             raise InvalidArgument("only manual jobs can be created and run at once")
@@ -113,27 +120,39 @@ class JobService:
         return jobs.JobCreatedAndRun(self._describe(runner), run, is_new)
 
     async def inspect(self, request: jobs.JobSelector) -> jobs.JobCreated:
+        """Describe a job, given by ID or name. Raises NoSuchJob."""
         return jobs.JobCreated(self._describe(self._get(request.job_ref)))
 
     async def list_jobs(self, query: jobs.JobFilter) -> jobs.JobList:
+        """Return the matching jobs, sorted by name. Raises InvalidArgument for a bad `paused`."""
         parse_choice("filter paused", query.paused, "true", "false")
         descriptions = [self._describe(runner) for runner in self._runners.values()]
         descriptions.sort(key=lambda job: job.name)
         return jobs.JobList([job for job in descriptions if _matches_filter(job, query)])
 
     async def pause(self, request: jobs.JobSelector) -> Empty:
+        """Pause a job's schedule, but not a run in flight; ignore a manual job.
+
+        Raises NoSuchJob.
+        """
         await self._get(request.job_ref).set_paused(paused=True)
         return Empty()
 
     async def resume(self, request: jobs.JobSelector) -> Empty:
+        """Resume a job's schedule from now on; ignore a manual job. Raises NoSuchJob."""
         await self._get(request.job_ref).set_paused(paused=False)
         return Empty()
 
     async def cancel(self, request: jobs.JobSelector) -> jobs.RunCancelled:
+        """Stop the run in flight and wait for it; reply with its ID, or "". Raises NoSuchJob."""
         return jobs.RunCancelled(await self._get(request.job_ref).cancel())
 
     async def remove(self, request: jobs.JobRemoval) -> Empty:
-        """Remove a job and cancel its run, or delete the retained runs of a removed job."""
+        """Remove a job and cancel its run, or delete the retained runs of a removed job.
+
+        `runs_removal` is `keep` (the default), `remove` or `remove-finished`. Waits for the
+        removal. Raises NoSuchJob and InvalidArgument.
+        """
         removal = parse_choice("removal", request.runs_removal, "keep", "remove", "remove-finished")
         if removal == "remove" and self._find(request.job_ref) is None:
             await self._list_run_keys(request.job_ref)  # raises NoSuchJob unless runs were retained
@@ -152,7 +171,11 @@ class JobService:
         return jobs.JobsPruned(removed)
 
     async def list_runs(self, request: jobs.RunQuery) -> jobs.RunPage:
-        """Return a page of runs, newest first. An unknown cursor restarts at the first page."""
+        """Return a page of runs, newest first: by default 20, after the run `before`.
+
+        An unknown cursor restarts at the first page, which is marked stale. Raises NoSuchJob, and
+        InvalidArgument for a negative limit.
+        """
         if request.limit < 0:
             raise InvalidArgument("the limit can't be negative")
         keys = await self._list_run_keys(request.job_ref)
@@ -164,7 +187,7 @@ class JobService:
         return jobs.RunPage(await self._read_runs(keys[start:end]), cursor, is_stale)
 
     async def inspect_run(self, request: jobs.RunSelector) -> RunReply:
-        """Return a run by its id, by its iteration, or the latest."""
+        """Return a run by its id, by its iteration, or the latest. Raises NotFound."""
         keys = await self._list_run_keys(request.job_ref)
         if request.run_ref not in _LATEST:
             keys = [key for key in keys if request.run_ref.zfill(12) in key.split("/")[2:]]
@@ -173,7 +196,11 @@ class JobService:
         raise NotFound(f"no such run of job {request.job_ref}: {request.run_ref or 'latest'}")
 
     async def wait(self, request: jobs.RunSelector) -> RunReply:
-        """Wait until a run has started or finished, as requested, and return the run."""
+        """Wait until a run has started or (by default) finished, and return the run.
+
+        For a scheduled job that has never run, waits for the first run. Raises NotFound and
+        InvalidArgument.
+        """
         condition = parse_choice("condition", request.condition, "terminal", jobs.RUNNING)
         waiting_states = (
             {jobs.PENDING} if condition == jobs.RUNNING else {jobs.PENDING, jobs.RUNNING}
@@ -192,7 +219,7 @@ class JobService:
         return RunReply(self._describe_run(runner.run))
 
     async def restore(self, name: str, spec: JobSpec, *, paused: bool) -> None:
-        """Create a job from its definition, unless the name is taken."""
+        """Create a job from its definition, unless the name is taken; skip the features' checks."""
         if self._find(name) is None:
             await self._ensure(name, spec, paused=paused, is_restored=True)
 
@@ -257,6 +284,7 @@ class JobService:
         self._deps.background.spawn(supervise(), what=f"job {runner.job.name}")
 
     def _find(self, reference: str) -> JobRunner | None:
+        """Return the runner of a job by full ID or name, or None."""
         by_name = (runner for runner in self._runners.values() if runner.job.name == reference)
         return self._runners.get(reference) or next(by_name, None)
 
@@ -278,14 +306,17 @@ class JobService:
         return keys
 
     async def _read_runs(self, keys: list[str]) -> list[JobRun]:
+        """Read the runs that still exist, with `container_gone` filled in."""
         runs = await self._deps.workers.run(self._deps.store.read_runs, keys)
         return [self._describe_run(run) for run in runs]
 
     def _describe_run(self, run: JobRun) -> JobRun:
+        """Return the run with `container_gone` set if its container was removed."""
         is_gone = bool(run.container_id) and run.container_id not in self._deps.registry
         return replace(run, container_gone=is_gone)
 
     def _describe(self, runner: JobRunner) -> JobInfo:
+        """Return the job with the state "running" or "idle"; while running, without a next time."""
         job = runner.job
         return replace(
             job,
@@ -296,10 +327,15 @@ class JobService:
 
 
 def _has_labels(spec: JobSpec, *labels: str) -> bool:
+    """Return whether the job has all the labels, each given as `key` or `key=value`."""
     return Filters({"label": labels}).match_labels(spec.labels)
 
 
 def _matches_filter(job: JobInfo, query: jobs.JobFilter) -> bool:
+    """Return whether the job matches each nonempty field of the query, by any of its values.
+
+    That also applies to labels: one matching label is enough.
+    """
     spec = job.spec or JobSpec()
     checks = (
         (query.names, job.name),

@@ -18,7 +18,11 @@ DEFAULT_RUN_HISTORY_LIMIT = 10_000
 
 
 def normalize_spec(spec: JobSpec) -> JobSpec:
-    """Return the spec with defaults and canonical JSON. Raises InvalidArgument."""
+    """Return the spec with defaults and canonical JSON; a missing trigger means manual.
+
+    Raises InvalidArgument for an invalid container, unknown fields, reserved labels, negative
+    limits, or a trigger that is not exactly one of manual and schedule.
+    """
     request = codec.decode(spec.container_spec or b"{}", CreateRequest)
     _check_container(request)
     _check_known_fields(msgspec.json.decode(spec.container_spec), CreateRequest)
@@ -53,6 +57,10 @@ def parse_choice(setting: str, value: str, *allowed: str) -> str:
 
 
 def _normalize_schedule(schedule: JobSchedule) -> JobSchedule:
+    """Return the schedule with single spaces and the defaults UTC, `forbid` and `one`.
+
+    Raises InvalidArgument for an unknown policy. The cron expression is not validated.
+    """
     return JobSchedule(
         cron=" ".join(schedule.cron.split()),
         timezone=schedule.timezone or "UTC",
@@ -62,7 +70,10 @@ def _normalize_schedule(schedule: JobSchedule) -> JobSchedule:
 
 
 def _check_container(request: CreateRequest) -> None:
-    """Raise InvalidArgument if the request isn't valid for a job's container."""
+    """Raise InvalidArgument if the request isn't valid for a job's container.
+
+    It needs an image, and can't have AutoRemove or a restart policy without a retry limit.
+    """
     if not request.Image:
         raise InvalidArgument("a job needs an image")
     check_request(request)
@@ -74,7 +85,10 @@ def _check_container(request: CreateRequest) -> None:
 
 
 def _check_known_fields(body: dict[str, Any], struct_type: type[msgspec.Struct]) -> None:
-    """Raise InvalidArgument for unknown fields, unless empty: Go clients send all their fields."""
+    """Raise InvalidArgument for unknown fields, also in `HostConfig`, ignoring case.
+
+    Empty ones are allowed: Go clients send all their fields.
+    """
     field_names = {name.lower() for name in struct_type.__struct_fields__}
     for name, value in body.items():
         if value and name.lower() not in field_names:

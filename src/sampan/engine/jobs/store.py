@@ -36,6 +36,7 @@ class JobStore(Struct, frozen=True):
     documents: Documents
 
     def load(self) -> list[JobRecord]:
+        """Return the records of all jobs, including those that are being removed."""
         records = []
         for key in self.documents.list_ids("job/"):
             with suppress(NotFound):  # removed meanwhile

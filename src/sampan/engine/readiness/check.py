@@ -88,7 +88,10 @@ def list_listening_ports(pid: int) -> frozenset[int]:
 async def probe_baseline(
     address: ProbeAddress, routes: Sequence[CheckedRoute], workers: Workers
 ) -> frozenset[str]:
-    """Return the sites (`CheckedRoute.site`) whose probes the old container passes."""
+    """Return the sites (`CheckedRoute.site`) whose probes the old container passes.
+
+    An error status gets up to three attempts; a missing response gets one.
+    """
 
     async def passes(route: CheckedRoute) -> bool:
         for _ in range(_BASELINE_ATTEMPTS):
@@ -134,7 +137,12 @@ async def check_readiness(
 def evaluate_listeners(
     target: ProbeTarget, requirements: ReadinessRequirements, listeners: Sequence[ListeningSocket]
 ) -> Readiness:
-    """Evaluate a container's listening sockets and its health status. Pure."""
+    """Evaluate a container's listening sockets and its health status. Pure.
+
+    It is STARTING if a required port is only on loopback (except in the host network), it isn't
+    healthy, it has no health check and a required port is closed, or a domain's port is closed.
+    Otherwise it is READY, with the strongest evidence.
+    """
     reachable = {listener.port for listener in listeners if not listener.is_loopback}
     loopback_only = {listener.port for listener in listeners} - reachable
     # A health check reaches loopback and would pass. On the host's network, clients reach it too.
@@ -160,7 +168,10 @@ def evaluate_listeners(
 
 
 def evaluate_response(route: CheckedRoute, response: SiteProbeResult) -> Readiness:
-    """Evaluate a container's response to the probe of a route. Pure."""
+    """Evaluate a container's response to the probe of a route. Pure.
+
+    A rejected response is STARTING if it is missing or 502 to 504, and otherwise FAILING.
+    """
     path = route.check or route.front_page
     if _is_accepted(route, response):
         redirects = " after redirects" if response.final_path else ""
@@ -173,6 +184,7 @@ def evaluate_response(route: CheckedRoute, response: SiteProbeResult) -> Readine
 
 
 def _describe_missing_port(requirements: ReadinessRequirements, reachable: set[int]) -> str:
+    """Return the first unmet port requirement: "port 80", "port 80 or 443", "any port", or ""."""
     if missing := requirements.ports - reachable:
         return f"port {min(missing)}"
     if requirements.one_of_ports and requirements.one_of_ports.isdisjoint(reachable):
@@ -185,11 +197,12 @@ def _make_port_not_ready(detail: str) -> Readiness:
 
 
 def _is_accepted(route: CheckedRoute, response: SiteProbeResult) -> bool:
+    """Return whether the status is 2xx or 3xx for a check path, or else below 500."""
     return response.passes_check if route.check else response.is_healthy
 
 
 async def _probe(address: ProbeAddress, route: CheckedRoute, workers: Workers) -> SiteProbeResult:
-    """Probe the route's configured path, or its front page with the redirects within the site.
+    """Probe the route's configured path, or its front page with up to three in-site redirects.
 
     Many front pages only redirect to a login page, which says little about the application.
     """

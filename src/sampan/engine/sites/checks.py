@@ -72,6 +72,7 @@ class SiteProbeResult(Struct, frozen=True):
     final_path: str = ""  # the path that gave this response, if redirects were followed
 
     def describe(self, path: str) -> str:
+        """Return "GET PATH answers with status N", or the failure; name any redirect's target."""
         if self.final_path:
             path = f"{path} (redirected to {_quote_path(self.final_path)})"
         if self.status:
@@ -94,7 +95,10 @@ def list_checked_routes(container: Container) -> list[CheckedRoute]:
 
 
 def add_checks(routes: Sequence[DomainRoute], labels: Mapping[str, str]) -> list[CheckedRoute]:
-    """Apply `org.sampan.domain.check`. Its path applies to the routes on the first route's port."""
+    """Return the routes with the label `org.sampan.domain.check` applied.
+
+    A path applies to the routes on the first route's port, and "false" disables all probes.
+    """
     label = labels.get(DOMAIN_CHECK, "")
     return [
         CheckedRoute(
@@ -135,7 +139,10 @@ async def probe_upstream(
 
 
 def find_probe_address(container: Container) -> ProbeAddress:
-    """Return where to probe a running container that has its own network, or the host's."""
+    """Return a running container's network namespace and first IPv4 address, else loopback.
+
+    In the host network, the namespace is "".
+    """
     if container.host.NetworkMode == HOST:
         return ProbeAddress("")
     endpoints = [member.endpoint for member in container.networks.values() if member.endpoint]
@@ -153,7 +160,11 @@ async def probe_container(
 async def probe_address(
     address: ProbeAddress, route: CheckedRoute, path: str | None, timeout_s: float, workers: Workers
 ) -> SiteProbeResult:
-    """Send a GET with the proxy's headers to a route's port; without a path, only connect."""
+    """Send a GET with the proxy's headers to a route's port; without a path, only connect.
+
+    The socket is opened in the address's network namespace. A route with a check path gets no
+    X-Forwarded-For. Failures are in the result.
+    """
     try:
         if address.netns:  # from inside, since the host can't reach every kind of network
             connection = await workers.run_with_timeout(None, _open_socket_in, Path(address.netns))
@@ -177,11 +188,13 @@ async def probe_address(
 
 
 def _open_socket_in(sandbox: Path) -> socket.socket:
+    """Return an unconnected TCP socket in the network namespace at this path. Blocks."""
     with enter_netns_at(sandbox):
         return socket.socket()
 
 
 def _make_context() -> ssl.SSLContext:
+    """Return a TLS client context that verifies neither certificate nor host name."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -198,9 +211,9 @@ async def _send_probe(
     is_https: bool,
     client_header: str = "",
 ) -> SiteProbeResult:
-    """Connect the socket, send the GET, and close the socket. Failures are in the result.
+    """Connect the socket, send the GET unless `path` is None, and close the socket.
 
-    `client_header` is a header line that identifies the client.
+    Failures are in the result. `client_header` is a header line that identifies the client.
     """
     writer = None
     certificate = b""
@@ -251,6 +264,7 @@ async def _send_probe(
 
 
 def _quote_path(path: str) -> str:
+    """Percent-encode a path, leaving its query delimiters and existing escapes."""
     return quote(path, safe="/?&=%:@+,;")
 
 

@@ -78,7 +78,11 @@ def make_proc_bypass(source: str) -> SocketBypass:
 def list_bypasses(
     inputs: BypassCheckInput, sockets: Sequence[Path], exec_root: Path
 ) -> list[SocketBypass]:
-    """Return a container's bypasses; `sockets` are the unrestricted sockets. Blocks."""
+    """Return a container's bypasses; `sockets` are the unrestricted sockets. Blocks.
+
+    Misspelled labels always count. With the label, so do /proc mounts and kernel access. Without
+    it, so do a misplaced label, and a restricted container's volumes or PID namespace.
+    """
     bypasses = [
         SocketBypass(KIND_SPELLING, f'label "{key}" restricts nothing', f"write {SOCKET}=LEVEL")
         for key in list_misspelled_socket_keys(inputs.labels)
@@ -137,7 +141,10 @@ def _find_kernel_access(host: HostSettings) -> str:
 
 
 def _list_sources(plans: Sequence[MountPlan]) -> list[str]:
-    """Return the host paths behind the mounts, including volumes that don't exist yet."""
+    """Return the absolute sources and `device` options of all mounts but image mounts.
+
+    The options cover volumes that don't exist yet.
+    """
     sources = []
     for plan in plans:
         if plan.point.type != "image":

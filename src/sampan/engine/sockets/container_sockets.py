@@ -53,10 +53,14 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         return container, [*warnings, *bypass_warnings]
 
     async def check_template(self, request: CreateRequest) -> None:
+        """Raise SocketBypassRejected if the containers of this request would have a bypass."""
         await self.exemptions.check_template(request)
 
     async def _check_new(self, container: Container, plans: Sequence[MountPlan]) -> list[str]:
-        """Check a new container that has the label, and return warnings. Raises InvalidArgument."""
+        """Check a new container that has the label; return a warning if it mounts no socket.
+
+        Raises FullSocketReachable.
+        """
         devices = [(plan.options or {}).get("device", "") for plan in plans]
         points = [plan.point for plan in plans]
         if await self.workers.run(self._check_mounts, container, points, devices):
@@ -107,6 +111,10 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         return sockets
 
     def _open_listener(self, container: Container) -> Path:
+        """Listen on the container's restricted socket, owned by its root user; return the path.
+
+        An earlier socket is replaced. Raises OSError.
+        """
         ids = self.remapping.get_id_map(container)
         access = SocketAccess(container.display_name, container.control_labels[SOCKET])
         return self.listeners.open(container.id, access, uid=ids.root[0] if ids else 0)
@@ -133,7 +141,10 @@ class ContainerSockets(ContainerFeature, kw_only=True):
                         await self.workers.run(self._remount, container, point)
 
     def _may_be_socket(self, container: Container, point: MountPoint) -> bool:
-        """Guess from the path alone, because other mounts may be on an unresponsive disk."""
+        """Return whether a bind mount may be an engine socket, judging by its path alone.
+
+        With the label, any bind may be. Other mounts may be on an unresponsive disk.
+        """
         directory, _, name = point.source.rpartition("/")
         return point.type == "bind" and (
             name in {"docker.sock", *(path.name for path in self.listeners.full)}
@@ -144,7 +155,7 @@ class ContainerSockets(ContainerFeature, kw_only=True):
     def _remount(self, container: Container, point: MountPoint) -> None:
         """Mount the current socket at `point`, if it is a mount of an engine socket.
 
-        Logs errors. Blocks.
+        A container with the label gets its restricted socket. Logs errors. Blocks.
         """
         source = Path(point.source)
         full = self.listeners.full

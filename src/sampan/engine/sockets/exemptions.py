@@ -58,10 +58,10 @@ class SocketExemptions(ContainerOperation, kw_only=True):
     async def admit(
         self, container: Container, plans: Sequence[MountPlan], *, is_restored: bool
     ) -> tuple[Container, list[str]]:
-        """Return a new container's record, and a warning for each exempt bypass.
+        """Return a new container's record, and a warning for each exempt bypass, which it records.
 
-        Marks a container without bypasses as checked. Raises SocketBypassRejected for a bypass that
-        is not exempt.
+        Marks a container without bypasses as checked, unless reading its Compose files timed out.
+        Raises SocketBypassRejected for a bypass that is not exempt.
         """
         bypasses = await self._find_container_bypasses(container, plans)
         try:
@@ -107,7 +107,10 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         self._record_bypasses(container, [*others, bypass])
 
     async def scan_unchecked(self) -> None:
-        """Record the bypasses of each unchecked container. Call at startup, before files change."""
+        """Record the bypasses of each unchecked container that hasn't been scanned yet.
+
+        Call at startup, before files change. After a timeout, the next scan tries again.
+        """
         for container in self.registry.list():
             if not container.is_socket_checked and shorten_id(container.id) not in self._bypasses:
                 plans = list(map(MountPlan, container.mounts))
@@ -118,9 +121,9 @@ class SocketExemptions(ContainerOperation, kw_only=True):
                     )
 
     async def list_findings(self) -> list[ProblemFinding]:
-        """Return a problem for each service with a bypass.
+        """Scan unchecked containers, and return a problem for each service with a bypass.
 
-        For tasks and job runs, only the newest container counts.
+        For tasks and job runs, only the newest container counts. Restore tests are ignored.
         """
         await self.scan_unchecked()
         by_service: dict[str, ProblemFinding] = {}
@@ -138,6 +141,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         return list(by_service.values())
 
     def _record_bypasses(self, container: Container, bypasses: list[SocketBypass]) -> None:
+        """Remember the bypasses by short id and, if there are any, by a generated host name."""
         self._bypasses[shorten_id(container.id)] = bypasses
         if bypasses and SHORT_ID.fullmatch(container.config.Hostname):
             self._hostnames[container.config.Hostname] = bypasses
@@ -160,6 +164,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
     async def _find_container_bypasses(
         self, container: Container, plans: Sequence[MountPlan]
     ) -> list[SocketBypass]:
+        """Return the bypasses of a container's own labels, environment, settings and mounts."""
         env = (container.own_config or container.config).Env
         return await self._find_bypasses(container.explicit_labels, env, container.host, plans)
 
@@ -191,6 +196,11 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         host: HostSettings,
         plans: Sequence[MountPlan],
     ) -> list[SocketBypass]:
+        """Resolve the containers that the settings refer to, and return `list_bypasses` of them.
+
+        If a `VolumesFrom` source is missing, all containers of the project stand in. Without a
+        socket label or such containers, returns [] without reading the disk.
+        """
         names = [text.partition(":")[0] for text in host.VolumesFrom or ()]
         volumes_from = [other for other in map(self.registry.find, names) if other]
         if len(volumes_from) < len(names) and (project := labels.get(PROJECT_LABEL)):
@@ -219,9 +229,11 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         return await self.workers.run_with_timeout(None, find, key=f"a mount of {sources}")
 
     def _list_mounts(self, name: str) -> Sequence[MountPoint]:
+        """Return the mounts of the named container; none if it doesn't exist."""
         other = self.registry.find(name)
         return other.mounts if other else ()
 
     @property
     def _sockets(self) -> list[Path]:
+        """The engine's unrestricted sockets, and the usual paths of Docker's socket."""
         return [*self.full, *map(Path, DOCKER_SOCKETS)]

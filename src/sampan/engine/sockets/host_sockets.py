@@ -72,7 +72,11 @@ class HostSockets:
             return []
 
     async def create(self, request: HostSocket) -> HostSocket:
-        """Open and store a restricted socket. Raises InvalidArgument and AlreadyExists."""
+        """Open and store a restricted socket, or neither; return it with its `Path`.
+
+        Raises AlreadyExists, SystemFailed, and InvalidArgument for a bad name, level or group, or a
+        group that can't reach the socket's directory.
+        """
         spec = HostSocket(request.Name, normalize_word(request.Level), request.Group)
         async with self._lock:
             if spec.Name in self._sockets:
@@ -99,6 +103,7 @@ class HostSockets:
             self._listeners.close(f"{name}.sock")
 
     def describe_all(self) -> list[HostSocket]:
+        """Return all sockets with their paths, sorted by name."""
         return [self._describe(self._sockets[name]) for name in sorted(self._sockets)]
 
     def _describe(self, spec: HostSocket) -> HostSocket:
@@ -118,6 +123,7 @@ class HostSockets:
             raise SystemFailed(error) from error
 
     async def _store(self, sockets: dict[str, HostSocket]) -> None:
+        """Write the sockets to the file atomically, then make them the current ones."""
         await self._workers.run(write_atomic, self._file, msgspec.json.encode([*sockets.values()]))
         self._sockets = sockets
 
@@ -142,7 +148,10 @@ def _check_traversable(exec_root: Path, group: str) -> None:
 
 
 def _find_gid(group: str) -> int:
-    """Return the id of a group, given by name or number; -1 for none. Blocks."""
+    """Return the id of a group, given by name or number; -1 for "". Blocks.
+
+    Raises InvalidArgument for an unknown name.
+    """
     if not group or re.fullmatch(r"[0-9]{1,9}", group):
         return int(group or -1)
     try:

@@ -50,9 +50,10 @@ class SocketListeners:
         self._serve.set_result(serve)
 
     def open(self, name: str, access: SocketAccess, *, uid: int = 0, gid: int = -1) -> Path:
-        """Listen at `name` in place of any earlier socket, and return its path. Raises OSError.
+        """Listen at `name` in place of any earlier socket, serve it, and return its path.
 
-        Without a `gid` it gets the group and mode of the engine's main socket.
+        With a `gid` its mode is 660; without, it gets the group and mode of the engine's main
+        socket. Raises OSError.
         """
         mode = _GROUP_MODE
         if gid < 0 and self.full:
@@ -80,6 +81,7 @@ class SocketListeners:
         return path
 
     async def _serve_when_ready(self, listener: socket.socket, access: SocketAccess) -> None:
+        """Wait for `start_serving`, then serve the socket until cancelled."""
         serve = await asyncio.shield(self._serve)
         await serve(listener, access)
 

@@ -34,6 +34,7 @@ def check_unreachable(
 ) -> None:
     """Raise FullSocketReachable if the settings or the mounts' `sources` lead to a socket. Blocks.
 
+    Refused are `--privileged`, any `--pid`, `_DANGEROUS_CAPABILITIES`, and /proc with SYS_PTRACE.
     The whole exec root is protected: it has the sockets of backups, monitors and other containers.
     """
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}

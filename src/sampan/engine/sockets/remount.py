@@ -26,10 +26,10 @@ def remount_socket(pid: int, source: Path, destination: str, *, rw: bool) -> Non
 
 
 def _replace_mount(tree: int, destination: str) -> None:
-    """Replace a dead socket's mount.
+    """Mount `tree` over a deleted socket, after unmounting that, or over a regular file.
 
-    The container may change its symlinks meanwhile, so the directory is opened first, and no
-    symlink is followed from there.
+    Anything else is left alone. Changes this thread's working directory. The container may change
+    its symlinks meanwhile, so the directory is opened first, and no symlink is followed from there.
     """
     target = PurePosixPath(resolve_beneath(Path("/"), destination))
     dir_fd = open_beneath(Path("/"), str(target.parent), os.O_PATH | os.O_DIRECTORY)

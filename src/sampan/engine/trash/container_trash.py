@@ -20,7 +20,10 @@ class TrashKeeper(ContainerOperation, kw_only=True):
     async def retain_container(
         self, container: Container, commit: Callable[[], Awaitable[None]]
     ) -> bool:
-        """Run `commit` to remove a container; return whether the trash has kept the container."""
+        """Run `commit` to remove a container; return whether the trash has kept the container.
+
+        It keeps none whose removal is final, whose kind is not trashed, or that Compose abandoned.
+        """
         images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
         labels = container.control_labels
         entry = plan_entry(CONTAINER, container.id, container, labels, images=tuple(images))

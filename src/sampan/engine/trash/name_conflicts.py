@@ -42,8 +42,9 @@ class NameConflictResolver(ContainerOperation, kw_only=True):
         """Free the entries' names for the block; afterwards restart the stopped containers.
 
         Stops the affected containers, moves conflicting containers to the trash, and renames
-        conflicting volumes. Appends their new locations to `warnings`. Raises Conflict if a
-        container can't be stopped or restarted.
+        conflicting volumes, which it claims exclusively. Appends their new locations to `warnings`,
+        and that a newer network is used as it is. Raises Conflict if a container can't be stopped
+        or restarted.
         """
         volumes = [entry.name for entry in entries if entry.kind == VOLUME]
         conflicting = [
@@ -83,7 +84,8 @@ class NameConflictResolver(ContainerOperation, kw_only=True):
     def _list_running(self, volumes: list[str], conflicting: list[Container]) -> list[Container]:
         """Return the running containers that conflict by name or use one of the volumes.
 
-        Raises Conflict if one of them can't be stopped and started again.
+        Raises Conflict if one of them is being updated, or is of a kind that the engine can't
+        restart.
         """
         affected_ids = {container.id for container in conflicting}
         for name in volumes:

@@ -47,11 +47,15 @@ class TrashLimits(msgspec.Struct, frozen=True):
     max_bytes: int = 0
 
     def compute_max_bytes(self, disk_bytes: int) -> int:
+        """Return the fixed size limit if there is one, else the share of the disk."""
         return self.max_bytes or int(disk_bytes * self.max_share)
 
 
 def parse_limits(setting: Mapping[str, str]) -> TrashLimits:
-    """Parse the daemon's setting `trash`. Raises InvalidArgument."""
+    """Parse the daemon's setting `trash`: `keep` (default 72h) and `max` (default 10%).
+
+    `max` is a size or a share of the disk. Raises InvalidArgument.
+    """
     for key in setting.keys() - {"keep", "max"}:
         raise InvalidArgument(f"trash has no setting {key}: use keep or max")
     keep = setting.get("keep", "72h")
@@ -92,7 +96,8 @@ def find_client(labels: Mapping[str, str]) -> str:
 def list_last_command(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
     """Return the newest entry, and those that its client removed before without a long gap.
 
-    `entries` are sorted, oldest first; so is the result.
+    The gap is two minutes for a local client, else 15 s. Objects displaced by a restore are
+    skipped. `entries` are sorted, oldest first; so is the result.
     """
     entries = [entry for entry in entries if entry.client != REPLACED_CLIENT]
     last_entries = list(entries[-1:])
@@ -155,5 +160,5 @@ def list_evictable(
 
 
 def compute_reserve_bytes(disk_bytes: int) -> int:
-    """Return the free space below which the trash keeps nothing."""
+    """Return the free space below which the trash keeps nothing: 5%, from 256 MiB to 5 GiB."""
     return min(max(disk_bytes // 20, _MIN_RESERVE_BYTES), _MAX_RESERVE_BYTES)

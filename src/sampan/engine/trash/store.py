@@ -57,6 +57,7 @@ class _Document(msgspec.Struct, frozen=True):
 
 
 def _encode(records: Mapping[TrashEntry, bytes]) -> dict[str, bytes]:
+    """Return the JSON document of each entry with its object's record, by entry id."""
     return {
         entry.id: msgspec.json.encode(_Document(entry, msgspec.Raw(record)))
         for entry, record in records.items()
@@ -132,6 +133,7 @@ class Trash(Collaborator, kw_only=True):
                     )
 
     def _has_files(self, entry: TrashEntry) -> bool:
+        """Return whether the entry's snapshot or volume directory exists; True for a network."""
         if entry.kind == CONTAINER:
             return self.snapshots.exists(entry.id)
         return entry.kind != VOLUME or os.path.lexists(self.locate(entry))
@@ -145,6 +147,7 @@ class Trash(Collaborator, kw_only=True):
         return sorted(entries, key=attrgetter("removed_ns"))
 
     def find(self, identifier: str) -> TrashEntry | None:
+        """Return an entry by full ID, even if it is reserved, or None."""
         return self._entries.get(identifier)
 
     def list_ids(self) -> set[str]:
@@ -198,7 +201,10 @@ class Trash(Collaborator, kw_only=True):
             )
 
     def _put(self, records: Mapping[TrashEntry, bytes]) -> bool:
-        """Write entries; return False if the disk has no space for a trash."""
+        """Write entries; log a warning and return False if the disk has no space for a trash.
+
+        Adjusts for a clock step first. A single container's entry is written without a sync.
+        """
         self.adjust_for_clock_step()
         bodies = _encode(records)
         first = next(iter(records))
@@ -236,6 +242,7 @@ class Trash(Collaborator, kw_only=True):
                 self._reserved.difference_update(entry.id for entry in reserved)
 
     def read_record(self, entry: TrashEntry) -> bytes:
+        """Return the stored record of the removed object. Raises NotFound."""
         return bytes(msgspec.json.decode(self.documents.get(entry.id), type=_Document).record)
 
     def drop_entries(self, entries: Sequence[TrashEntry]) -> None:
@@ -248,9 +255,9 @@ class Trash(Collaborator, kw_only=True):
             self.documents.remove_many(entry.id for entry in entries)
 
     def delete(self, entries: Sequence[TrashEntry], reason: str) -> None:
-        """Permanently delete entries and their files; skip reserved entries.
+        """Permanently delete entries and their files, logging each with `reason`.
 
-        An error in deleting files is only logged.
+        Reserved entries are skipped. An error in deleting files is only logged.
         """
         for start in range(0, len(entries), _DELETE_BATCH_SIZE):
             with self.reserving(entries[start : start + _DELETE_BATCH_SIZE]) as reserved:
@@ -262,6 +269,7 @@ class Trash(Collaborator, kw_only=True):
                 log.info(fields("trash.deleted", kind=entry.kind, name=entry.name, why=reason))
 
     def _delete_files(self, entry: TrashEntry) -> None:
+        """Delete a container's snapshot and directory, or a volume's directory."""
         if entry.kind == CONTAINER:
             self.snapshots.remove(entry.id)
             remove_directory(self.homes / entry.id)
@@ -290,6 +298,7 @@ class Trash(Collaborator, kw_only=True):
         return sizes
 
     def _measure(self, entry: TrashEntry) -> int:
+        """Measure and cache an entry's disk space; log a warning if it alone exceeds the limit."""
         size_bytes = measure_allocated(self.locate(entry))
         if entry.kind == CONTAINER:
             with suppress(SampanError):  # deleted meanwhile
@@ -316,7 +325,10 @@ class Trash(Collaborator, kw_only=True):
         )
 
     def summarize(self) -> str:
-        """Describe the trash in one line, from the sizes measured so far, for `info`."""
+        """Return "SIZE (entries: N, max: LIMIT)" for `info`, or "off" if the trash is disabled.
+
+        The size is what has been measured so far, with "at least" if that is incomplete.
+        """
         sizes = self.list_measured()
         count = len(self._entries)
         used = format_human_size(sum(sizes.values()) + self.count_image_bytes())
@@ -325,6 +337,7 @@ class Trash(Collaborator, kw_only=True):
         return f"{used} (entries: {count}, max: {limit})" if self.limits.keep_ns else "off"
 
     def measure_max_bytes(self) -> int:
+        """Return the trash's size limit in bytes, given the size of the volumes' disk."""
         disk = os.statvfs(self.directory.parent)
         return self.limits.compute_max_bytes(disk.f_blocks * disk.f_frsize)
 

@@ -40,7 +40,11 @@ def extract_explicit_settings(request: ContainerConfig, image: ImageRunConfig) -
 
 
 def subtract_image(merged: Settings, image: ImageRunConfig) -> Settings:
-    """Return the minimal settings that produce `merged` when merged with this image."""
+    """Return the minimal settings that produce `merged` when merged with this image.
+
+    Inherited values become unset; the health check is compared field by field. An entrypoint of
+    `[""]` records that the image's entrypoint or command was removed.
+    """
     entrypoint = merged.Entrypoint
     command = merged.Cmd
     if (entrypoint or []) == (image.Entrypoint or []) and (command or not image.Cmd):

@@ -41,9 +41,10 @@ class HostBinds(Struct, frozen=True, kw_only=True):
     socket: Path | None
 
     def resolve(self, point: MountPoint) -> tuple[MountPoint, str]:
-        """Return the mount with its final source and propagation, and a warning or "". Blocks.
+        """Return the mount with its final source and propagation, and a warning or "".
 
-        Raises NoBindSource, PropagationRequired.
+        Only bind mounts change. A missing dockerd path is replaced by this engine's equivalent,
+        with a warning. Blocks. Raises NoBindSource, PropagationRequired.
         """
         if point.type != "bind":
             return point, ""
@@ -62,7 +63,8 @@ class HostBinds(Struct, frozen=True, kw_only=True):
     def _find_equivalent(self, source: str) -> Path | None:
         """Return this engine's equivalent of a dockerd path, or None.
 
-        Raises NoBindSource for the Docker socket if this engine has no socket.
+        The Docker socket has one, and so do paths below dockerd's `containers` and `volumes` that
+        exist in our data root. Raises NoBindSource for the socket if this engine has none.
         """
         if source in DOCKER_SOCKETS:
             if self.socket is None:
@@ -75,10 +77,11 @@ class HostBinds(Struct, frozen=True, kw_only=True):
         return None
 
     def _choose_propagation(self, point: MountPoint) -> str:
-        """Return the requested propagation, or a default: preferably rslave for engine files.
+        """Return the requested propagation, or the default.
 
-        Raises PropagationRequired if private propagation is requested for a source that overlaps
-        the data root.
+        The default is rslave if the source overlaps the data or exec root and is on a shared or
+        slave mount, and otherwise rprivate. Raises PropagationRequired if private propagation is
+        requested for a source that overlaps the data root.
         """
         source = Path(point.source)
         propagates = point.propagation.removeprefix("r") in {"slave", "shared"}

@@ -5,7 +5,7 @@
     exit     the layers are unmounted
 
 Garbage collection retains a layer chain while a container record refers to it
-(`ContainerRegistry.claimed`), even if the image is untagged. A lease protects the chain until the
+(`list_claimed_snapshots`), even if the image is untagged. A lease protects the chain until the
 record is committed. As with a container's own image, removing a mounted image is refused or
 requires force.
 """
@@ -54,7 +54,10 @@ class ImageMounts(ContainerOperation, kw_only=True):
             yield image_mounts
 
     def _resolve(self, point: MountPoint, identifier: ContainerId, index: int) -> MountPoint:
-        """Complete the container's image mount at `index` with its host path and image ids."""
+        """Complete the container's image mount at `index` with its host path and image ids.
+
+        A mount inherited through `--volumes-from` keeps its ids. Raises NoSuchImage.
+        """
         source = str(self.paths.image_mount(identifier, index))
         if point.image_id:  # inherited (`--volumes-from`)
             return replace(point, source=source)
@@ -83,6 +86,11 @@ class ImageMounts(ContainerOperation, kw_only=True):
                     self._unmount_all(ContainerId(directory.name))
 
     def _mount_all(self, container: Container) -> None:
+        """Mount each image at its host path, after unmounting leftovers.
+
+        Blocks. An image without layers yields an empty directory. Layers are id-shifted if the
+        container has a user namespace.
+        """
         self._unmount_all(container.id)  # leftovers of an interrupted start
         self.paths.image_mounts.mkdir(parents=True, exist_ok=True, mode=0o700)
         shifted = self.remapping.get_userns(container.host) is not None
@@ -95,6 +103,7 @@ class ImageMounts(ContainerOperation, kw_only=True):
                 mount_all(self.snapshots.mounts(point.chain_id, shifted=shifted), target)
 
     def _unmount_all(self, identifier: ContainerId) -> None:
+        """Unmount the container's images and remove their directories, if any. Blocks."""
         directory = self.paths.image_mounts / identifier
         if directory.exists():
             unmount_below(directory)

@@ -25,7 +25,10 @@ Port = tuple[int, str]
 
 
 def parse_link(text: str) -> tuple[str, str]:
-    """Return name and alias of `name:alias`, `name` or `/name:/parent/alias`."""
+    """Return name and alias of `name:alias`, `name` or `/name:/parent/alias`.
+
+    A bare name is its own alias. Raises InvalidArgument for "" or more than one colon.
+    """
     if not text:
         raise InvalidArgument("empty string specified for links")
     parts = text.split(":")
@@ -40,7 +43,8 @@ def parse_link(text: str) -> tuple[str, str]:
 def make_link_rules(source: Container, target: Container, owner: Container) -> list[LinkRule]:
     """Return the rules that open the target's exposed ports on a bridge with `icc=false`.
 
-    `owner` is the container whose network the target uses, usually the target itself.
+    `owner` is the container whose network the target uses, usually the target itself. There are no
+    rules if `source` or `owner` has no address on the default bridge.
     """
     source_ip = find_bridge_address(source)
     target_ip = find_bridge_address(owner)
@@ -64,7 +68,7 @@ def format_link(container: Container, target: Container, alias: str) -> str:
 
 
 def format_hosts_entry(target: Container, alias: str) -> str:
-    """Return the names for the target's line in /etc/hosts, each once."""
+    """Return alias, host name (or short id) and name of the target, each once, for /etc/hosts."""
     names = dict.fromkeys((alias, target.config.Hostname or shorten_id(target.id), target.name))
     return " ".join(names)
 
@@ -72,7 +76,10 @@ def format_hosts_entry(target: Container, alias: str) -> str:
 def make_link_environment(
     parent: Container, target: Container, alias: str, address: str
 ) -> list[str]:
-    """Return the environment variables of one link."""
+    """Return the environment variables of one link, as listed in the module docstring.
+
+    TCP ports come first. The target's HOME and PATH are not copied.
+    """
     prefix = alias.replace("-", "_").upper()
     variables = []
     ordered = sorted(

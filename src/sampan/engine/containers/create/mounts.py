@@ -68,9 +68,11 @@ def plan_mounts(
     host: HostSettings,
     get_mounts: Callable[[str], Iterable[MountPoint]],
 ) -> list[MountPlan]:
-    """Resolve all mounts of a new container. `get_mounts` returns another container's.
+    """Resolve all mounts of a new container.
 
-    Raises InvalidArgument for an invalid mount or a duplicate destination.
+    `get_mounts` returns another container's mounts. `--tmpfs` paths get no plan, but displace
+    inherited mounts and VOLUMEs. Raises InvalidArgument for an invalid mount or a duplicate
+    destination.
     """
     plans: dict[str, MountPlan] = {}
     for text in host.VolumesFrom or ():
@@ -99,7 +101,7 @@ def plan_mounts(
 
 
 def _check_no_nul(point: MountPoint) -> None:
-    """Refuse paths with a NUL, at which the kernel would truncate them."""
+    """Raise InvalidMount for a NUL in source, destination or subpath, which would truncate it."""
     if "\0" in f"{point.source}{point.destination}{point.subpath}":
         raise InvalidMount(point.type, "paths can't contain null characters")
 
@@ -118,7 +120,11 @@ def _plan_requested_mounts(host: HostSettings) -> Iterable[MountPlan]:
 def _inherit_mounts(
     text: str, get_mounts: Callable[[str], Iterable[MountPoint]]
 ) -> Iterable[MountPoint]:
-    """Yield the mounts that one `--volumes-from` takes from another container."""
+    """Yield the mounts that one `--volumes-from NAME[:MODE]` takes from another container.
+
+    `ro` makes them read-only. Their mode, copy-up and default propagation are cleared. Raises
+    InvalidArgument for "", or for an invalid, `nocopy` or propagation mode.
+    """
     if not text:
         raise InvalidArgument("volumes-from specification cannot be an empty string")
     name, _, mode = text.partition(":")
@@ -135,7 +141,11 @@ def _inherit_mounts(
 
 
 def parse_bind(text: str, *, driver: str = "") -> MountPoint:
-    """Parse the `[source:]destination[:mode]` of `-v`. Raises InvalidArgument."""
+    """Parse the `[source:]destination[:mode]` of `-v`.
+
+    An absolute source is a bind mount whose source is created if missing. Anything else is a volume
+    (anonymous without a source) with the default mode `z`. Raises InvalidArgument.
+    """
     parts = text.split(":")
     invalid = f"invalid volume specification: '{text}'"
     if len(parts) > 3 or not all(parts) or (len(parts) == 2 and _is_mode(parts[1])):
@@ -172,7 +182,7 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
 
 
 def _check_bind_options(kind: str, options: set[str]) -> None:
-    """Refuse `-v` options that don't suit the mount's kind, bind or volume."""
+    """Raise InvalidMount for `nocopy` on a bind mount, or a propagation mode on a volume."""
     if kind == "bind" and options & _COPY_MODES:
         raise InvalidMount(kind, "field VolumeOptions must not be specified")
     if kind == "volume" and options & _PROPAGATION_MODES:
@@ -223,6 +233,11 @@ def _forbid_fields(mount: Mount, *names: str) -> None:
 
 
 def _plan_bind(mount: Mount) -> MountPlan:
+    """Validate and plan a `--mount type=bind`.
+
+    Raises InvalidMount. The source must be absolute. The plan requires it to exist unless
+    `CreateMountpoint` is set.
+    """
     if not mount.Source:
         raise InvalidMount("bind", "field Source must not be empty")
     _forbid_fields(mount, "VolumeOptions", "TmpfsOptions", "ImageOptions")
@@ -246,7 +261,10 @@ def _plan_bind(mount: Mount) -> MountPlan:
 
 
 def _check_recursive_read_only(mount: Mount, options: MountBindOptions) -> None:
-    """Refuse `bind-recursive=readonly` if a submount could remain writable."""
+    """Raise InvalidMount if a submount could remain writable with `bind-recursive=readonly`.
+
+    The mount must be read-only, recursive and private, and the kernel at least 5.12.
+    """
     if options.ReadOnlyNonRecursive or options.NonRecursive:
         raise InvalidMount("bind", "ReadOnlyForceRecursive conflicts with the other modes")
     if not mount.ReadOnly:
@@ -264,6 +282,10 @@ def has_recursive_attributes() -> bool:
 
 
 def _plan_volume(mount: Mount) -> MountPlan:
+    """Validate and plan a `--mount type=volume`, with the driver options and labels.
+
+    Without a source the volume is anonymous, and cannot have a subpath. Raises InvalidMount.
+    """
     _forbid_fields(mount, "BindOptions", "TmpfsOptions", "ImageOptions")
     options = mount.VolumeOptions or MountVolumeOptions()
     driver = options.DriverConfig or VolumeDriverConfig()
@@ -286,6 +308,10 @@ def _plan_volume(mount: Mount) -> MountPlan:
 
 
 def _plan_tmpfs(mount: Mount) -> MountPlan:
+    """Validate and plan a `--mount type=tmpfs`, by default with nosuid, nodev and noexec.
+
+    Raises InvalidMount for a source, a negative size or options of another mount type.
+    """
     _forbid_fields(mount, "BindOptions", "VolumeOptions", "ImageOptions", "Source")
     options = mount.TmpfsOptions or MountTmpfsOptions()
     mount_options = []
@@ -302,6 +328,7 @@ def _plan_tmpfs(mount: Mount) -> MountPlan:
 
 
 def _plan_image(mount: Mount) -> MountPlan:
+    """Validate and plan a `--mount type=image`, which is always read-only. Raises InvalidMount."""
     _forbid_fields(mount, "BindOptions", "VolumeOptions", "TmpfsOptions")
     if not mount.Source:
         raise InvalidMount("image", "field Source must not be empty")
@@ -313,6 +340,7 @@ def _plan_image(mount: Mount) -> MountPlan:
 
 
 def _check_subpath(kind: str, subpath: str) -> None:
+    """Raise InvalidMount if the subpath is absolute or has a `..` component."""
     if subpath.startswith("/") or ".." in subpath.split("/"):
         raise InvalidMount(kind, "subpath must be a relative path within the volume")
 
@@ -329,6 +357,7 @@ def _add_tmpfs_defaults(options: list[str]) -> tuple[str, ...]:
 
 
 def _check_absolute(kind: str, path: str) -> None:
+    """Raise InvalidMount, for the mount type `kind`, unless the path is absolute."""
     if not path.startswith("/"):
         raise InvalidMount(kind, f"invalid mount path: '{path}' mount path must be absolute")
 

@@ -52,7 +52,10 @@ class InvalidName(InvalidArgument):
 
 
 def check_name(name: str) -> str:
-    """Return a valid container name without its slash. Raises InvalidName."""
+    """Return a valid container name without its leading slash.
+
+    Raises InvalidName, or InvalidArgument if the name is too long.
+    """
     check_length("container name", name)
     if _NAME.fullmatch(name) is None:
         raise InvalidName(name)

@@ -37,8 +37,9 @@ async def plan_networks(
 ) -> dict[str, NetworkMembership]:
     """Return the container's networks by current name, the primary network first.
 
-    A network that does not exist yet keeps the requested name and is looked up at the start. Raises
-    InvalidArgument for conflicting network options.
+    A network that does not exist yet keeps the requested name and is looked up at the start.
+    Endpoint settings are validated against existing networks, and include `Config.MacAddress`.
+    Raises InvalidArgument for conflicting network options.
     """
     is_container_mode = parse_container_mode(host.NetworkMode) is not None
     if config.NetworkDisabled:
@@ -77,6 +78,7 @@ async def plan_networks(
 
 
 async def find_network(networking: NodeNetworking, text: str) -> LocalNetwork | None:
+    """Return the network with this name or id, or None if there is none."""
     try:
         return await networking.get(text)
     except NotFound:
@@ -96,6 +98,11 @@ async def _resolve_primary_name(
 def make_endpoint_request(
     network_id: str, settings: EndpointSettings, config: ContainerConfig, host: HostSettings
 ) -> EndpointRequest:
+    """Convert a container's endpoint settings into a request, with a normalized MAC address.
+
+    The request has no IPv6 if a sysctl disables it. Raises InvalidArgument for an overlong alias or
+    a malformed link.
+    """
     for alias in settings.Aliases or ():
         check_length("network alias", alias)
     ipam = settings.IPAMConfig
@@ -115,7 +122,10 @@ def make_endpoint_request(
 
 
 def drop_reported_mac(settings: EndpointSettings) -> EndpointSettings:
-    """Drop a generated MAC address, which management UIs copy from `inspect` into requests."""
+    """Return the settings without the MAC address if it is the one derived from `IPAddress`.
+
+    Management UIs copy that generated address from `inspect` into requests.
+    """
     with suppress(ValueError):
         if settings.IPAddress and _normalise_mac(settings.MacAddress) == derive_mac(
             settings.IPAddress
@@ -125,6 +135,7 @@ def drop_reported_mac(settings: EndpointSettings) -> EndpointSettings:
 
 
 def _normalise_mac(text: str) -> str:
+    """Return the MAC address in lower case, with colons instead of hyphens."""
     return text.lower().replace("-", ":")
 
 

@@ -22,7 +22,10 @@ def parse_range(text: str, *, spec: str) -> tuple[int, int]:
 
 
 def parse_port(text: str) -> tuple[int, int, str]:
-    """Parse `80/tcp`, `80` or `8000-8010/udp` into first port, last port and protocol."""
+    """Parse `80/tcp`, `80` or `8000-8010/udp` into first port, last port and protocol.
+
+    The protocol is lowercased, and defaults to tcp. Raises InvalidArgument.
+    """
     number, _, proto = text.partition("/")
     proto = proto.lower() or "tcp"
     if proto not in PROTOCOLS:
@@ -31,7 +34,11 @@ def parse_port(text: str) -> tuple[int, int, str]:
 
 
 def list_port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[PortRequest]:
-    """Yield the ports to publish: the bindings, and with `-P` every other exposed port."""
+    """Yield the ports to publish: the bindings, and with `-P` every other exposed port.
+
+    A key without bindings gets a random host port, and a key with a range publishes only its first
+    port. Raises InvalidArgument for an invalid port or address, or a binding of port 0.
+    """
     bound = set()
     for text, bindings in sorted((host.PortBindings or {}).items()):
         first, _, proto = parse_port(text)
@@ -49,6 +56,11 @@ def list_port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[
 
 
 def _parse_binding(port: int, proto: str, binding: PortBinding) -> PortRequest:
+    """Convert a binding into a request.
+
+    Raises InvalidArgument for a bad host port or address. `host_port` is 0 for any port, and
+    `host_port_end` is 0 unless a range is given.
+    """
     start = 0
     end = 0
     if binding.HostPort:

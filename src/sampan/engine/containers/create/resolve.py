@@ -30,7 +30,7 @@ NO_IMAGE = Digest("")  # containers created without an image
 
 
 def clean_path(text: str) -> str:
-    """Clean a path as Go does: `/tmp/` becomes `/tmp`."""
+    """Clean a path as Go does: `/tmp/` becomes `/tmp`; but "" remains ""."""
     cleaned = posixpath.normpath(text) if text else ""
     return cleaned[1:] if cleaned.startswith("//") else cleaned
 
@@ -55,7 +55,10 @@ class Defaults(Struct, frozen=True):
 def merge_config(
     request: CreateRequest, image: ImageRunConfig, *, hostname: str
 ) -> ContainerConfig:
-    """Return the container's `Config`. Raises InvalidArgument if there is nothing to run."""
+    """Return the container's `Config`: the request merged over the image, without `OnBuild`.
+
+    `hostname` is the default host name. Raises InvalidArgument if there is nothing to run.
+    """
     fields = {name: getattr(request, name) for name in ContainerConfig.__struct_fields__}
     entrypoint, command = merge_argv(request, image)
     if entrypoint == [""]:
@@ -83,13 +86,18 @@ def merge_config(
 
 
 def build_argv(config: ContainerConfig) -> tuple[str, ...]:
+    """Return the entrypoint followed by the command."""
     return (*(config.Entrypoint or []), *(config.Cmd or []))
 
 
 def merge_argv(
     requested: ContainerConfig | ImageRunConfig, base: ImageRunConfig
 ) -> tuple[list[str] | None, list[str] | None]:
-    """Return entrypoint and command; an empty entrypoint removes that of `base`."""
+    """Return entrypoint and command, each inherited from `base` if not requested.
+
+    A requested entrypoint also hides the command of `base`. The entrypoint `[]` removes only the
+    entrypoint of `base`.
+    """
     entrypoint = requested.Entrypoint
     command = requested.Cmd
     if not entrypoint:
@@ -101,7 +109,10 @@ def merge_argv(
 
 
 def merge_env(requested: Sequence[str] | None, image: Sequence[str] | None) -> list[str] | None:
-    """Return the requested environment variables, then the image's that they do not override."""
+    """Return the requested environment variables, then the image's that they do not override.
+
+    Return None if `requested` is None and the image has no variables.
+    """
     if not requested:
         return list(image) if image else None if requested is None else []
     names = {entry.partition("=")[0] for entry in requested}
@@ -131,7 +142,12 @@ def read_host_settings(request: CreateRequest) -> HostSettings:
 
 
 def apply_host_defaults(host: HostSettings, defaults: Defaults) -> HostSettings:
-    """Fill in every default of a `HostConfig`, as inspect shows it."""
+    """Return a `HostConfig` with every default filled in, as inspect shows it.
+
+    The daemon's log options apply only to its default driver. Swappiness -1 and a PID limit below 1
+    become None. Privileged containers and `systempaths=unconfined` get no default masked or
+    read-only paths.
+    """
     unconfined = host.Privileged or "systempaths=unconfined" in (host.SecurityOpt or ())
     driver = host.LogConfig.Type or defaults.log_driver
     options = {**(host.LogConfig.Config or {})}
@@ -180,6 +196,7 @@ def _merge_security_options(host: HostSettings, defaults: tuple[str, ...]) -> li
 
 
 def _choose_cgroupns(host: HostSettings, defaults: Defaults) -> str:
+    """Return the default cgroup namespace mode, which differs for privileged containers."""
     return defaults.privileged_cgroupns_mode if host.Privileged else defaults.cgroupns_mode
 
 

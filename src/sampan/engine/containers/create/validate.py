@@ -44,7 +44,7 @@ class NoHostGateway(InvalidArgument):
 
 
 def check_request(request: CreateRequest) -> None:
-    """Raise InvalidArgument for the first invalid setting in a request."""
+    """Raise InvalidArgument for an empty request, or for its first invalid setting."""
     if request == CreateRequest():
         raise InvalidArgument("config cannot be empty in order to create a container")
     check_config(request)
@@ -55,6 +55,11 @@ def check_request(request: CreateRequest) -> None:
 
 
 def check_config(config: ContainerConfig) -> None:
+    """Raise InvalidArgument for an invalid `Config`.
+
+    Checks the working directory (must be absolute), host name length, environment, stop signal, MAC
+    address, health check and the engine's labels.
+    """
     if config.WorkingDir and not config.WorkingDir.startswith("/"):
         raise InvalidArgument(
             f"the working directory '{config.WorkingDir}' is invalid, "
@@ -82,6 +87,7 @@ def check_config(config: ContainerConfig) -> None:
 
 
 def check_health(health: HealthConfig | None) -> None:
+    """Raise InvalidArgument for a nonzero duration below 1 ms, or negative retries."""
     if health is None:
         return
     for name in ("Interval", "Timeout", "StartPeriod", "StartInterval"):
@@ -93,7 +99,12 @@ def check_health(health: HealthConfig | None) -> None:
 
 
 def check_host(config: ContainerConfig, host: HostSettings) -> None:
-    """Refuse a host config that is invalid, unsupported or conflicts with `config`."""
+    """Raise InvalidArgument for a host config that is invalid or conflicts with `config`.
+
+    Checks restart policy, extra hosts, ports, namespace modes, OOM score, shm size, device
+    requests, umask and annotations. `StorageOpt`, `Cgroup` and non-default `Isolation` are always
+    refused.
+    """
     restart.check_restart_policy(host.RestartPolicy, auto_remove=host.AutoRemove)
     for entry in host.ExtraHosts or ():
         parse_extra_host(entry)
@@ -130,7 +141,10 @@ def check_host(config: ContainerConfig, host: HostSettings) -> None:
 
 
 def parse_extra_host(entry: str) -> tuple[str, str]:
-    """Parse `name:address` or `name=address`; the address may be "host-gateway"."""
+    """Parse `name:address` or `name=address`; the address may be "host-gateway".
+
+    Brackets around the address are removed. Raises InvalidArgument for a bad format or address.
+    """
     position = min((entry.find(separator) for separator in "=:" if separator in entry), default=-1)
     if position <= 0 or position == len(entry) - 1:
         raise InvalidArgument(f'bad format for add-host: "{entry}"')
@@ -162,6 +176,7 @@ def resolve_extra_hosts(
 
 
 def check_endpoint(settings: EndpointSettings) -> None:
+    """Raise InvalidArgument for a malformed MAC address, or static IPv4 or IPv6 address."""
     if settings.MacAddress:
         check_mac(settings.MacAddress)
     ipam = settings.IPAMConfig
@@ -178,6 +193,7 @@ def check_endpoint(settings: EndpointSettings) -> None:
 
 
 def check_mac(text: str) -> None:
+    """Raise InvalidArgument unless the text is six hex pairs separated by `:` or `-`."""
     if _MAC.fullmatch(text) is None:
         raise InvalidArgument(f"address {text}: invalid MAC address")
 
@@ -203,6 +219,12 @@ def _check_modes(host: HostSettings) -> None:
 
 
 def _list_network_conflicts(config: ContainerConfig, host: HostSettings) -> Iterator[str]:
+    """Yield a description of each setting that conflicts with the network or UTS mode.
+
+    The host UTS mode excludes host and domain name. Modes `host`, `none` and `container:` exclude a
+    MAC address, `host` and `container:` also links, and `container:` also host name, DNS servers,
+    extra hosts and ports.
+    """
     is_container_mode = parse_container_mode(host.NetworkMode) is not None
     if config.Hostname and host.UTSMode == "host":
         yield "hostname and the UTS mode"

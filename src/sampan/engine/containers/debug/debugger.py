@@ -93,7 +93,11 @@ class Debugger(ContainerOperation, kw_only=True):
     async def _start(
         self, target: Container, request: ExecCreate, cleanup: AsyncExitStack
     ) -> DebugProcess:
-        """Start the temporary container and the exec; push their removal on `cleanup`."""
+        """Start the temporary container and the exec; push their removal on `cleanup`.
+
+        The tools are appended to the command's PATH. For a stopped target, its writable layer is
+        copied first. Raises SystemFailed if the copy or the tools cannot be written.
+        """
         toolbox = await self.workers.run(load_toolbox)
         name = _NAME_PREFIX + shorten_id(random_id())
         tools_dir = f"/.{name}"
@@ -148,7 +152,10 @@ class Debugger(ContainerOperation, kw_only=True):
     async def _plan_copy(
         self, target: Container, request: CreateRequest, name: str
     ) -> PlannedContainer:
-        """Plan a copy of a stopped target, with its image layers and read-only mounts."""
+        """Plan a copy of a stopped target, with its image layers and read-only mounts.
+
+        The plan's warnings say that this is a copy, and which mounts are left out.
+        """
         host = replace(
             request.HostConfig,
             CapDrop=target.host.CapDrop,
@@ -174,12 +181,17 @@ class Debugger(ContainerOperation, kw_only=True):
                 await self.workers.run(_kill_tree, process.Pid)
 
     async def _remove(self, identifier: ContainerId) -> None:
+        """Force-remove a temporary container, unless it is gone or already being removed."""
         with suppress(NotFound, RemovalInProgress):  # it removes itself when it exits
             await self.remover.remove(identifier, force=True)
 
 
 def _make_request(target: Container, user: str, tools_dir: str) -> CreateRequest:
-    """Return the settings that a sidecar and a copy have in common."""
+    """Return the settings that a sidecar and a copy have in common.
+
+    The container sleeps, is removed on exit, and has no network or log. It has the target's
+    runtime, security options and user namespace mode.
+    """
     host = HostSettings(
         AutoRemove=True,
         Init=False,
@@ -194,7 +206,11 @@ def _make_request(target: Container, user: str, tools_dir: str) -> CreateRequest
 
 
 def _plan_read_only_mounts(target: Container) -> tuple[list[MountPlan], list[str]]:
-    """Return the mounts for a copy, and a notice for each mount that is left out. Blocks."""
+    """Return the mounts for a copy, and a notice for each mount that is left out.
+
+    Blocks. All but tmpfs mounts become read-only. Bind mounts of missing or special files are left
+    out.
+    """
     plans = []
     omissions = []
     for point in target.mounts:

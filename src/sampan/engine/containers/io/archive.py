@@ -73,7 +73,11 @@ class Archives(ContainerOperation, kw_only=True):
     async def _read(
         self, container: Container, path: str, outlet: DirectSink | None
     ) -> AsyncIterator[bytes]:
-        """Yield a path of the container as a tar stream, then publish "archive-path"."""
+        """Yield a path of the container as a tar stream, then publish "archive-path".
+
+        The contents of /dev, /proc and /sys are omitted. Raises NoSuchContainer if the container is
+        removed meanwhile.
+        """
         ids = self.remapping.get_id_map(container)
         async with self.views.open(container) as root:
             dir_fd, name = await self.workers.run(_open_parent, root, path)
@@ -164,7 +168,10 @@ async def _tee_small_archive(
 
 
 def _get_archive_name(path: str) -> str:
-    """Return the name that the path has in its archive; clients use it to rename entries."""
+    """Return the name that the path has in its archive; clients use it to rename entries.
+
+    That is the last component, "." for a path that ends in `/.`, and "/" for the root.
+    """
     if path.rstrip("/").rpartition("/")[2] == ".":
         return "."
     return basename(normpath(f"/{path}")) or "/"
@@ -176,9 +183,10 @@ def _resolve_in_root(root: Path, path: str) -> Path:
 
 
 def _make_kernel_file_filter(path: Path, archive_name: str) -> Callable[[str], bool]:
-    """Return a filter for the archive of `path` that excludes /dev, /proc and /sys.
+    """Return a filter for the archive of `path` that excludes what is in /dev, /proc and /sys.
 
-    Their files have no size or no end. `archive_name` is the name of `path` in the archive.
+    Their files have no size or no end. A directory that contains `path` is not excluded.
+    `archive_name` is the name of `path` in the archive.
     """
     excluded = tuple(directory for directory in _KERNEL_DIRS if not str(path).startswith(directory))
     top = str(path).rstrip("/")
@@ -210,7 +218,8 @@ def _check_writable(container: Container, resolved: Path) -> None:
 def _stat(root: Path, path: str, container: str) -> PathStat:
     """Describe a path without following its last symlink.
 
-    Raises NoSuchPath or PathNotDirectory. Files below /proc and /sys are reported as missing.
+    For a symlink, `linkTarget` is the fully resolved path in the container. Raises NoSuchPath or
+    PathNotDirectory. Files below /proc and /sys are reported as missing.
     """
     try:
         dir_fd, name = _open_parent(root, path)

@@ -41,6 +41,7 @@ class ContainerAttacher(ContainerOperation, kw_only=True):
     async def attach(self, name_or_id: str, options: AttachOptions) -> ProcessSession:
         """Attach a client, which misses no output from then on, and publish `attach`.
 
+        A stream of a stopped container waits for the next start. The detach keys publish `detach`.
         The caller closes the session. Raises NoSuchContainer, Conflict (paused, restarting) and
         InvalidDetachKeys.
         """
@@ -71,7 +72,10 @@ class ContainerAttacher(ContainerOperation, kw_only=True):
         )
 
     async def _open_source(self, container: Container, options: AttachOptions) -> StreamSource:
-        """Attach to the container's running task, or register to be attached at its start."""
+        """Attach to the container's running task, or register to be attached at its start.
+
+        Stdin is attached only if the container has `OpenStdin`.
+        """
         stdin = options.stdin and container.config.OpenStdin
         streams = {"stdin": stdin, "stdout": options.stdout, "stderr": options.stderr}
         task = self.live.tasks.get(container.id)
@@ -92,7 +96,10 @@ class ContainerAttacher(ContainerOperation, kw_only=True):
             await exited
 
     async def resize(self, name_or_id: str, *, rows: int, columns: int) -> None:
-        """Resize the container's terminal and publish `resize`. Raises NotRunning."""
+        """Resize the container's terminal and publish `resize`.
+
+        Waits for a start in progress. Raises NoSuchContainer, NotRunning.
+        """
         container = await self.live.starts.get_after_start(self.registry, name_or_id)
         await self.live.get_task(container.id).resize(rows, columns)
         self.publish(container, "resize", height=str(rows), width=str(columns))

@@ -77,6 +77,7 @@ class AttachHub:
             pending.resolve(None)
 
     def _unregister(self, container: ContainerId, pending: PendingAttach) -> None:
+        """Remove a client from the queue, if it is still there, without ending its wait."""
         waiters = self._waiting.get(container, [])
         if pending in waiters:
             waiters.remove(pending)

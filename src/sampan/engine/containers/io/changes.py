@@ -51,7 +51,10 @@ class Changes(ContainerOperation, kw_only=True):
     remapping: Remapping = NO_REMAPPING
 
     async def list(self, name_or_id: str) -> Sequence[FilesystemChange]:
-        """Return the added, changed and deleted paths, sorted."""
+        """Return the added, changed and deleted paths, sorted.
+
+        Raises NoSuchContainer, also if the container is removed meanwhile.
+        """
         container = self.registry.get(name_or_id)
         with self._raise_if_removed(container):
             return await self.workers.run(self._list, container)
@@ -67,7 +70,7 @@ class Changes(ContainerOperation, kw_only=True):
         self.registry.get(container.id)
 
     def _list(self, container: Container) -> Sequence[FilesystemChange]:
-        """List the files that the container has added, changed or deleted."""
+        """List the container's added, changed or deleted files, without runtime placeholders."""
         snapshots = self.rootfs.snapshots
         upper = snapshots.get_upper_dir(container.id)
         lowers = snapshots.list_lower_dirs(container.id)
@@ -79,13 +82,19 @@ class Changes(ContainerOperation, kw_only=True):
         ]
 
     def export(self, name_or_id: str, outlet: DirectSink | None = None) -> AsyncIterator[bytes]:
-        """Return the root file system as a tar stream. Raises NoSuchContainer at once."""
+        """Return the root file system as a tar stream, which publishes `export` when complete.
+
+        Raises NoSuchContainer at once.
+        """
         return self._export(self.registry.get(name_or_id), outlet)
 
     async def _export(
         self, container: Container, outlet: DirectSink | None
     ) -> AsyncIterator[bytes]:
-        """Yield the container's file system as a tar stream, then publish "export"."""
+        """Yield the container's file system as a tar stream, then publish "export".
+
+        Raises NoSuchContainer if the container is removed meanwhile.
+        """
         with self._raise_if_removed(container):
             ids = self.remapping.get_id_map(container)
             async with self.rootfs.mounted(container.id) as root:

@@ -22,9 +22,11 @@ from sampan.wire.execs import ExecCreate
 def make_process(
     bundle: Path, container: Container, request: ExecCreate, host_limits: HostLimits
 ) -> dict[str, Any]:
-    """Build an exec's process object from the running container's bundle. Blocks.
+    """Build an exec's process object from the running container's bundle.
 
-    Raises InvalidArgument for an unknown user, LaunchFailed for a relative working directory.
+    Blocks. Another user also gets that user's HOME, unless HOME is set explicitly. A privileged
+    exec gets all available capabilities and no AppArmor confinement. Raises InvalidArgument for an
+    unknown user, LaunchFailed for a relative working directory.
     """
     process: dict[str, Any] = json.loads((bundle / "config.json").read_bytes())["process"]
     process["args"] = list(request.Cmd or [])
@@ -72,8 +74,8 @@ def lookup_user(container: Container, user_spec: str) -> ProcessUser:
 def make_environment(base: list[str], explicit_env: list[str], request: ExecCreate) -> list[str]:
     """Return the container's environment `base` overridden by the exec's variables.
 
-    Without a terminal TERM is dropped, unless the image or user set it (`explicit_env`). An entry
-    without `=` unsets the variable.
+    With a terminal, TERM defaults to xterm. Without one, TERM is dropped unless the image or user
+    set it (`explicit_env`). An entry without `=` unsets the variable.
     """
     merged = {entry.partition("=")[0]: entry for entry in base}
     if request.Tty:

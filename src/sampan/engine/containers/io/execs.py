@@ -90,8 +90,9 @@ class Execs(ContainerOperation, kw_only=True):
     async def create(self, name_or_id: str, request: ExecCreate) -> ExecId:
         """Register an exec without running it, and publish `exec_create`.
 
-        Raises NoSuchContainer, Conflict (stopped, paused or restarting) and InvalidArgument (no
-        command, unknown user or invalid detach keys).
+        Waits for data claims and a start in progress. An exec that is never started expires. Raises
+        NoSuchContainer, Conflict (stopped, paused or restarting) and InvalidArgument (no command,
+        unknown user or invalid detach keys).
         """
         container = await self._get_running(name_or_id)
         if not request.Cmd:
@@ -159,9 +160,10 @@ class Execs(ContainerOperation, kw_only=True):
     async def start(self, exec_id: str, request: ExecStart) -> ProcessSession | None:
         """Start an exec and return its session; None if it is detached.
 
-        Publishes `exec_start`, and `exec_die` at the exit. Raises NoSuchExec, Conflict (already
-        started, or the container is not running), InvalidArgument (missing program; inspect then
-        shows exit code 126 or 127) and LaunchFailed for other launch errors.
+        Publishes `exec_start`, `exec_detach` on the detach keys, and `exec_die` at the exit. Raises
+        NoSuchExec (also if its container's run has ended), Conflict (already started, or the
+        container is paused), InvalidArgument (missing program; inspect then shows exit code 126 or
+        127) and LaunchFailed for other launch errors.
         """
         execution = self._get(exec_id)
         if not self._is_current_run(execution):  # dockerd forgets execs at the end of a run
@@ -204,7 +206,10 @@ class Execs(ContainerOperation, kw_only=True):
     async def _explain_failure(
         self, execution: _Exec, container: Container, error: LaunchFailed
     ) -> str:
-        """Return the hint for a user whose command could not be started, or ""."""
+        """Return the hint for a user whose command could not be started, or "".
+
+        Health checks and execs with their own working directory get no hint.
+        """
         if get_current_cause().reason == HEALTH_CHECK or execution.config.WorkingDir:
             return ""
         argv = tuple(execution.config.Cmd or ())
@@ -222,6 +227,11 @@ class Execs(ContainerOperation, kw_only=True):
         execution.pid = execution.task.pid
 
     async def _make_spec(self, execution: _Exec, container: Container, *, detach: bool) -> ExecSpec:
+        """Build the exec's spec from the container's bundle.
+
+        A detached exec has no stdin, but always stdout and stderr. An explicit user owns the
+        terminal.
+        """
         config = execution.config
         bundle = self.paths.bundle(container.id)
         with span("exec.process"):
@@ -240,14 +250,17 @@ class Execs(ContainerOperation, kw_only=True):
         )
 
     async def _watch(self, execution: _Exec, task: ExecTask) -> None:
-        """Wait for an exec process, record its exit code, and publish "exec_die"."""
+        """Wait for an exec process, record its exit code, schedule expiry, publish "exec_die"."""
         execution.exit_code = await task.wait()
         execution.finished.set()
         self._expire_after(execution, execution.kept_s)
         self._publish(execution, "exec_die", exitCode=str(execution.exit_code))
 
     async def _wait_for_exit_code(self, execution: _Exec) -> None:
-        """Wait briefly for the exit code, which clients ask for as soon as the output ends."""
+        """Wait briefly for the exit code, which clients ask for as soon as the output ends.
+
+        Also resets the exec's expiry timer. A timeout is not an error.
+        """
         # A slow reader gets here long after the exit.
         self._expire_after(execution, execution.kept_s)
         with suppress(TimeoutError):
@@ -255,7 +268,7 @@ class Execs(ContainerOperation, kw_only=True):
                 await execution.finished.wait()
 
     async def wait(self, exec_id: str) -> int:
-        """Wait until a started exec has ended, and return its exit code."""
+        """Wait until a started exec has ended, and return its exit code. Raises NoSuchExec."""
         execution = self._get(exec_id)
         await execution.finished.wait()
         return execution.exit_code or 0
@@ -349,19 +362,24 @@ class Execs(ContainerOperation, kw_only=True):
         await execution.task.resize(rows, columns)
 
     def _get(self, exec_id: str) -> _Exec:
+        """Return an exec by full id. Raises NoSuchExec, also if its container was removed."""
         execution = self._execs.get(exec_id)
         if execution is None or execution.container_id not in self.registry:
             raise NoSuchExec(exec_id)
         return execution
 
     def _publish(self, execution: _Exec, action: str, **extra: str) -> None:
+        """Publish a container event with the `execID`, unless the container was removed."""
         self.publish(
             self.registry.find(execution.container_id), action, execID=execution.id, **extra
         )
 
 
 def _choose_converter(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] | None:
-    """Return a converter between raw and framed output, or None if the formats already match."""
+    """Return a converter of the output to raw (if `raw`) or to frames; None if it is already so.
+
+    Output is raw if the process has a `terminal`.
+    """
     if terminal == raw:
         return None
     return sessions.make_unframer() if raw else sessions.add_frame

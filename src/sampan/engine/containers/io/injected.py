@@ -42,7 +42,10 @@ def save_files(home: Path, files: Sequence[InjectedFile], *, may_add: bool = Tru
 
 
 def unpack_files(archive: bytes, owner: tuple[int, int] | None) -> list[InjectedFile]:
-    """Return the file of a single-file archive, as Compose sends; empty for other archives."""
+    """Return the file of a single-file archive, as Compose sends; empty for other archives.
+
+    Directory entries are ignored. The path is made absolute, and `owner` overrides uid and gid.
+    """
     with suppress(tarfile.ReadError), tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
         members = [member for member in tar if not member.isdir()]
         if len(members) == 1 and members[0].type == tarfile.REGTYPE:
@@ -55,6 +58,7 @@ def unpack_files(archive: bytes, owner: tuple[int, int] | None) -> list[Injected
 
 
 def pack_file(file: InjectedFile) -> bytes:
+    """Return a tar archive of the file, for extraction at `/`, with the current time as mtime."""
     info = tarfile.TarInfo(file.Path.lstrip("/"))
     info.size = len(file.Content)
     info.mtime = int(time.time())
@@ -94,6 +98,10 @@ def detect_files(upper: Path, created_ns: int, started_ns: int) -> Iterator[Inje
 
 
 def _read_file(upper: Path, path: str) -> InjectedFile:
+    """Read `path` below `upper`, with its mode and owner, as the injected file `/path`.
+
+    The content is cut at `MAX_ARCHIVE_BYTES`, and is empty unless the file is regular.
+    """
     with os.fdopen(open_beneath(upper, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
         file_stat = os.fstat(file.fileno())
         content = file.read(MAX_ARCHIVE_BYTES) if stat.S_ISREG(file_stat.st_mode) else b""

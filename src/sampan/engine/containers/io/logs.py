@@ -105,7 +105,10 @@ class ContainerLogs(ContainerOperation, kw_only=True):
     async def _read_live(
         self, container: Container, options: LogSelection
     ) -> AsyncIterator[list[JsonLogRecord]]:
-        """Yield batches from the journal, or from a followed log file until the run ends."""
+        """Yield batches from the journal, or from a followed log file until the run ends.
+
+        The journal is followed only with `options.follow`.
+        """
         exited = self._watch_exit(container)
         reader_options = _make_reader_options(options)
         try:
@@ -136,6 +139,7 @@ class ContainerLogs(ContainerOperation, kw_only=True):
 
 
 def _truncate(record: JsonLogRecord) -> JsonLogRecord:
+    """Return a copy of the record without attributes, cutting a long line and adding "..."."""
     line = (
         record.line
         if len(record.line) <= _MAX_LINE_BYTES

@@ -62,7 +62,11 @@ class RootViews(ContainerOperation, kw_only=True):
     def _mount_view(
         self, container: Container, files: Sequence[MountPoint], pins: ExitStack, root: Path
     ) -> Path:
-        """Mount a view of the container's root with its mounts, and return its path."""
+        """Mount a view of the container's root with its mounts, and return its path.
+
+        Blocks. Also creates the runtime's placeholders in `root`. With a user namespace, volumes
+        are id-mapped until `pins` is closed.
+        """
         userns = self.remapping.get_userns(container.host)
         if userns and self.volumes:
             map_mount = partial(self.volumes.map_mount, userns, pins)
@@ -98,7 +102,11 @@ def open_process_root(pid: int) -> int | None:
 
 
 def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -> Path:
-    """Bind `root` to a new directory beside it, add the container's mounts and return it."""
+    """Bind `root` to a new sibling directory, add the container's mounts and return it.
+
+    Only bind mounts and volumes whose source exists are added, plus the `files` that no mount
+    replaces. A failure removes the view.
+    """
     view = Path(tempfile.mkdtemp(prefix="view-", dir=root.parent))
     try:
         bind(root, view, recursive=False, propagation="private")
@@ -124,6 +132,6 @@ def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -
 
 
 def _remove_view(view: Path) -> None:
-    """Unmount a view of a container's files, and remove its directory."""
+    """Lazily unmount a view with all its submounts, and remove its directory."""
     unmount(view, lazy=True)  # including all submounts
     view.rmdir()

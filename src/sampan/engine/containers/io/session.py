@@ -87,7 +87,7 @@ class ProcessSession:
         self._detached = asyncio.Event()
 
     async def read(self) -> bytes:
-        """Return the next bytes of output; `b""` at the end."""
+        """Return the next bytes of output, the replay first; `b""` at the end or after a detach."""
         if self._replay is not None:
             async for chunk in self._replay:
                 return chunk
@@ -97,7 +97,7 @@ class ProcessSession:
         return await self._read_until_detached()
 
     async def _read_stream(self) -> bytes:
-        """Return the process's next chunk of output, or b"" at its end."""
+        """Return the process's next converted chunk; at the end, await `on_end` and return b""."""
         stream = await self._source.stream()
         while data := b"" if stream is None else await stream.read():
             if converted := self._convert(data) if self._convert else data:
@@ -119,7 +119,10 @@ class ProcessSession:
                 read_task.cancel()
 
     async def write(self, data: bytes) -> None:
-        """Pass the client's input on, watching for the detach keys; drop it without stdin."""
+        """Pass the client's input on, watching for the detach keys, which call `on_detach`.
+
+        Input is dropped without stdin, and after a detach.
+        """
         if not self._stdin or self._detached.is_set():
             return
         forwarded, detach = self._scanner.feed(data)
@@ -131,13 +134,17 @@ class ProcessSession:
                 self._on_detach()
 
     async def close_stdin(self) -> None:
-        """Close the process's stdin; its output continues."""
+        """Close the process's stdin, unless it isn't attached or the client has detached.
+
+        The output continues.
+        """
         if self._stdin and not self._detached.is_set():
             stream = await self._source.stream()
             if stream is not None:
                 stream.close_stdin()
 
     async def aclose(self) -> None:
+        """Call `on_close`, and close the stream or stop waiting for it; send no signal."""
         if self._on_close is not None:
             self._on_close()
         await self._source.cancel()
@@ -154,7 +161,11 @@ def parse_detach_keys(keys: str) -> bytes:
 
 
 def _parse_key(key: str, keys: str) -> int:
-    """Convert one of the detach `keys`, such as "ctrl-p", to its byte value."""
+    """Convert one of the detach `keys` to its byte value.
+
+    Accepts an ASCII character, `DEL`, and `ctrl-` with a lowercase letter or a key of
+    `_CTRL_CODES`. Raises InvalidDetachKeys, which quotes `keys`.
+    """
     if len(key) == 1 and key.isascii():
         return ord(key)
     if key == "DEL":
@@ -181,7 +192,10 @@ class DetachScanner:
         return bool(self._sequence)
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:
-        """Return the bytes to pass on, and whether the detach sequence is complete."""
+        """Return the bytes to pass on, and whether the detach sequence is complete.
+
+        A partial match is withheld until it fails. The sequence and the bytes after it are dropped.
+        """
         keys = self._sequence
         if not keys:  # fast path for piped input, which can be gigabytes
             return data, False

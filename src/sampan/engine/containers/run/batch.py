@@ -63,8 +63,9 @@ class BatchStarter(Collaborator, kw_only=True):
     ) -> AsyncIterator[Sequence[BatchEvent]]:
         """Create and start the containers, yielding events as they happen.
 
-        Raises ContainerNameTaken and planning errors; later failures are yielded as events. If the
-        iterator is closed, steps in progress are finished or undone.
+        Raises InvalidArgument (repeated name, wrong order), ContainerNameTaken and planning errors;
+        later failures are yielded as events. If the iterator is closed, steps in progress are
+        finished or undone.
         """
         _check_order(requested)
         images: ImageLookupCache = {}
@@ -134,7 +135,11 @@ class _BatchRun:
         planned: Sequence[PlannedContainer],
         starts: TaskGroup,
     ) -> None:
-        """Create a batch of containers, singly after a failure, and schedule their starts."""
+        """Create a batch of containers, queue their `created` events, and schedule their starts.
+
+        If the batch fails, its containers are created singly. The first that fails is reported as
+        an event, and stops all further creations and starts.
+        """
         try:
             created = await self._creator.create_all(planned)
         except Exception as error:  # noqa: BLE001 - told to the client
@@ -161,7 +166,10 @@ class _BatchRun:
     async def _start_when_ready(
         self, requested: RequestedContainer, identifier: ContainerId
     ) -> None:
-        """Start a container after those it must wait for, and report the outcome."""
+        """Start a container after those it must wait for, and report the outcome as an event.
+
+        After an earlier failure, do nothing. A container that already runs counts as started.
+        """
         for name in requested.after:
             await self._started[name].wait()
         async with self._start_slots:
@@ -178,7 +186,7 @@ class _BatchRun:
 
 
 def _check_order(requested: Sequence[RequestedContainer]) -> None:
-    """Refuse repeated names, and containers that wait for one that isn't listed before them."""
+    """Raise InvalidArgument for a repeated name, or a dependency that isn't listed earlier."""
     seen: set[str] = set()
     for member in requested:
         if member.name in seen:

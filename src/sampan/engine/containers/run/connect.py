@@ -59,9 +59,9 @@ class NetworkConnector(ContainerOperation, kw_only=True):
     ) -> None:
         """Connect a container to a network; a stopped container joins at its next start.
 
-        For a running container, publishes the `connect` event. For a stopped container, the network
-        need not exist yet. Raises NotFound, Denied (running and already connected) and
-        InvalidArgument.
+        For a running container, updates its /etc files and publishes `connect`. For a stopped one,
+        the network need not exist yet, and new settings replace earlier ones. Raises NotFound,
+        Denied (running and already connected) and InvalidArgument.
         """
         container = self.registry.get(container_ref)
         requested = drop_reported_mac(settings or EndpointSettings())
@@ -196,7 +196,11 @@ class NetworkConnector(ContainerOperation, kw_only=True):
 
 
 def _check_modes(container: Container, network: LocalNetwork) -> None:
-    """Refuse a network that conflicts with the container's mode or its current networks."""
+    """Raise InvalidArgument if the network conflicts with the container's mode or networks.
+
+    The host network requires the mode `host`, which excludes other networks. The mode `container:`
+    excludes all networks, and `none` must be the only network.
+    """
     mode = container.host.NetworkMode
     if network.name == HOST and mode != HOST:
         raise InvalidArgument(

@@ -109,7 +109,7 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
                     await self.registry.update(other.id, partial(replace, links=remaining))
 
     async def _remove_volumes(self, container: Container) -> None:
-        """Remove the container's anonymous volumes; disown those that are still in use."""
+        """Remove the container's anonymous volumes; disown those in use, and skip missing ones."""
         for point in container.mounts:
             if point.own and point.name:
                 try:

@@ -26,7 +26,7 @@ def get_namespace_owner(host: HostSettings) -> str:
 
 
 def replace_namespace_owner(host: HostSettings, new_owner: str) -> HostSettings:
-    """Return the settings with `new_owner` replacing the namespace owner."""
+    """Return the settings with `new_owner` in each mode that names the current namespace owner."""
     old_mode = f"container:{get_namespace_owner(host)}"
     changes: dict[str, Any] = {  # mypy can't match the keys with the fields
         mode: f"container:{new_owner}"
@@ -37,13 +37,19 @@ def replace_namespace_owner(host: HostSettings, new_owner: str) -> HostSettings:
 
 
 def is_reconnecting(container: Container) -> bool:
-    """Return whether the container is to start again in its owner's new namespace."""
+    """Return whether the container is to start again in its owner's new namespace.
+
+    A user's stop cancels that.
+    """
     share = container.share
     return share is not None and share.reconnecting and not container.state.manually_stopped
 
 
 def list_dependencies(container: Container, find: FindContainer) -> Iterator[Container]:
-    """Yield the existing containers whose namespaces this one shares or that it links to."""
+    """Yield the existing containers whose namespaces this one shares or that it links to.
+
+    Links count only on the default bridge. A container may be yielded more than once.
+    """
     host = container.host
     names = [parse_container_mode(mode) for mode in (host.NetworkMode, host.IpcMode, host.PidMode)]
     if BRIDGE in container.networks:

@@ -115,7 +115,11 @@ class ExitHandler(ContainerOperation, kw_only=True):
         saved: bool,
         auto_remove: bool,
     ) -> None:
-        """Release a container's run resources and task; with `auto_remove`, delete its files."""
+        """Release a container's run resources, and delete its task if the exit was `saved`.
+
+        With `auto_remove`, also delete its files and anonymous volumes, and publish `destroy`: at
+        the end if it has such volumes, otherwise first.
+        """
         with span("end.clean"), ExitStack() as stack:
             if auto_remove and any(point.own for point in updated.mounts):
                 # `run --rm` waits for its volumes.
@@ -132,7 +136,10 @@ class ExitHandler(ContainerOperation, kw_only=True):
     async def _commit(
         self, previous: Container, status: ExitStatus, decision: RestartDecision, *, in_memory: bool
     ) -> tuple[Container, bool]:
-        """Record the exit. Return the new record, and False if it couldn't be saved."""
+        """Record and log the exit; return the new record, and False if saving it failed.
+
+        With `in_memory`, nothing is written, and the result is True.
+        """
         change = partial(
             record.mark_exited,
             exit_code=status.code,
@@ -154,7 +161,10 @@ class ExitHandler(ContainerOperation, kw_only=True):
         self.events.record_exit(container, replace(run_end, lines=lines))
 
     def _publish_die(self, previous: Container, updated: Container, status: ExitStatus) -> None:
-        """Publish `die`, preceded by `oom` if an OOM kill has not been reported yet."""
+        """Publish `die`, preceded by `oom` if an OOM kill has not been reported yet.
+
+        `die` has `exitCode`, `execDuration` and, if a restart follows, `restarting`.
+        """
         if status.oom_killed and not status.oom_told:
             self.publish(updated, "oom")
         seconds = record.get_run_duration_s(previous, now_ns=status.exited_ns)

@@ -41,13 +41,14 @@ class AttachedRun(Struct, frozen=True):
             raise
 
     async def wait(self) -> WaitOutcome:
-        """Wait for the container's exit, and with `--rm` for its removal."""
+        """Wait for the exit, and with `--rm` for the removal; include the exit's diagnosis."""
         outcome = await self._ticket.result()
         if self._exit.done():
             return replace(outcome, diagnosis=self._exit.result().diagnosis)
         return outcome
 
     async def aclose(self) -> None:
+        """Cancel the waits and close the session; the container is not stopped or removed."""
         self._ticket.cancel()
         self._exit.cancel()
         if self.session is not None:

@@ -56,8 +56,9 @@ class HealthChecks(ContainerOperation, kw_only=True):
 
     @contextmanager
     def probe_eagerly(self, container: Container) -> Iterator[None]:
-        """Probe a container at least every second during the block, and ignore failures while its
-        status is `starting`.
+        """Restart the container's probe loop, and probe at least every second during the block.
+
+        Failures are ignored while the status is `starting`.
         """
         self._eager_ids.add(container.id)
         self.watch(container)
@@ -109,7 +110,10 @@ class HealthChecks(ContainerOperation, kw_only=True):
                     await self._record(container, result, probe, -1 if is_eager else age_ns)
 
     async def _probe(self, container: Container, probe: rules.Probe) -> HealthResult:
-        """Run the health check once in the container; a timeout or error gives code -1."""
+        """Run the health check once in the container, and count it in the probe totals.
+
+        A timeout or error gives code -1, with its message as the output.
+        """
         started_ns = gotime.now_ns()
         timeout_s = probe.timeout_ns / NANOS
         try:
@@ -134,7 +138,11 @@ class HealthChecks(ContainerOperation, kw_only=True):
     async def _record(
         self, probed: Container, result: HealthResult, probe: rules.Probe, age_ns: int
     ) -> None:
-        """Store a probe's result, publish a changed status, and react if unhealthy."""
+        """Store a probe's result, publish a changed status, and react if unhealthy.
+
+        Only a changed status is committed, and noted for the recorder with the probe's output. The
+        result is dropped if the probed run has ended.
+        """
         container = self.registry.find(probed.id)
         if container is None or container.state.health is None:
             return
@@ -157,7 +165,10 @@ class HealthChecks(ContainerOperation, kw_only=True):
     # --- reactions ------------------------------------------------------------------------------
 
     def _react(self, container: Container) -> None:
-        """Spawn the kill, restart or stop that the unhealthy container's label selects."""
+        """Log and spawn the kill, restart or stop that the unhealthy container's label selects.
+
+        Do nothing if a reaction is in progress, or if an update hides the container.
+        """
         reaction = container.control_labels.get(HEALTH_ON_FAILURE, "none")
         if reaction == "none" or container.succession or container.id in self._reacting:
             return
@@ -168,7 +179,10 @@ class HealthChecks(ContainerOperation, kw_only=True):
         self.background.spawn(work, what=f"{reaction} unhealthy {container.id}")
 
     async def _apply_reaction(self, identifier: ContainerId, reaction: str) -> None:
-        """Kill, restart or stop an unhealthy container, as `reaction` says."""
+        """Kill, restart or stop an unhealthy container, then allow its next reaction.
+
+        A container that is already stopped or removed is not an error.
+        """
         reactions = self.get_reactions()
         try:
             with caused_by(HEALTH_CHECK):  # not persistent: must not outlast the reaction

@@ -69,12 +69,13 @@ def make_probe(config: HealthConfig | None, shell: Sequence[str] | None) -> Prob
 
 
 def decode_output(output: bytes) -> str:
-    """Return a probe's output as text, truncated as in Docker."""
+    """Return a probe's output as text, cut at `MAX_OUTPUT_BYTES` with "...", as in Docker."""
     ellipsis = "..." if len(output) > MAX_OUTPUT_BYTES else ""
     return output[:MAX_OUTPUT_BYTES].decode(errors="replace") + ellipsis
 
 
 def describe_timeout(timeout_ns: int, output: str) -> str:
+    """Return "Health check exceeded timeout (DURATION)", followed by the output, if any."""
     text = f"Health check exceeded timeout ({format_duration(timeout_ns)})"
     return f"{text}: {output}" if output else text
 
@@ -85,7 +86,11 @@ def _choose_duration(requested_ns: int, default_ns: int) -> int:
 
 
 def apply_result(health: Health, result: HealthResult, probe: Probe, *, age_ns: int) -> Health:
-    """Return the health after the result of a probe that began when the run was `age_ns` old."""
+    """Return the health after the result of a probe that began when the run was `age_ns` old.
+
+    The log keeps the last five results. A failure while `starting` in the start period does not
+    count toward the streak.
+    """
     log = (*health.log, result)[-MAX_RESULTS:]
     if result.exit_code == 0:
         return Health(HEALTH_HEALTHY, 0, log)
@@ -104,7 +109,10 @@ def choose_delay_ns(health: Health, probe: Probe, *, age_ns: int) -> int:
 
 
 def choose_eager_delay_ns(health: Health, *, age_ns: int) -> int:
-    """Return the maximum delay between probes while an update waits; it grows with the age."""
+    """Return the maximum delay between probes while an update waits.
+
+    While `starting`, that is half the age, between 0.1 and 1 s; otherwise 1 s.
+    """
     if health.status != HEALTH_STARTING:
         return MAX_EAGER_DELAY_NS
     return min(max(age_ns // 2, MIN_EAGER_DELAY_NS), MAX_EAGER_DELAY_NS)

@@ -108,7 +108,11 @@ class Networking(ContainerOperation, kw_only=True):
             raise
 
     async def _connect(self, container: Container) -> RunNetwork:
-        """Create the container's sandbox, join its networks and publish its ports."""
+        """Create the container's sandbox, join its networks and publish its ports.
+
+        Also opens the firewall for links, and publishes `connect` events. Host mode has no sandbox.
+        No ports are published while the counterpart in an update has them.
+        """
         sandbox = ""
         pending_sandbox = None
         if container.host.NetworkMode != HOST:
@@ -147,7 +151,7 @@ class Networking(ContainerOperation, kw_only=True):
         return RunNetwork(sandbox, sandbox, networks, ports)
 
     async def _allow_links(self, container: Container) -> None:
-        """Open the firewall for the links from and to the container."""
+        """Open the firewall for the links between the container and other running containers."""
         running = [
             other
             for other in self.registry.list_all()
@@ -172,9 +176,11 @@ class Networking(ContainerOperation, kw_only=True):
         attachment: NetworkMembership,
         pending_sandbox: NewSandbox | None,
     ) -> NetworkMembership:
-        """Join a network by id, or by name if it was recreated. Raises NoSuchNetwork.
+        """Join a network by id, or by name if it was recreated; return the updated membership.
 
-        On an engine without a default bridge, the bridge membership gets no endpoint.
+        The first join creates `pending_sandbox`. The endpoint has no aliases or host name while the
+        counterpart in an update has them. On an engine without a default bridge, the bridge
+        membership gets no endpoint. Raises NoSuchNetwork.
         """
         request = make_endpoint_request(name, attachment.asked, container.config, container.host)
         if container.own_config is None:  # created by the first release
@@ -224,7 +230,7 @@ class Networking(ContainerOperation, kw_only=True):
     async def disconnect(self, container: Container) -> None:
         """Remove a run's sandbox and publish `disconnect` events. Idempotent.
 
-        `container` is the record from before the exit.
+        `container` is the record from before the exit. Does nothing in `container:` mode.
         """
         if parse_container_mode(container.host.NetworkMode) is not None:
             return
@@ -241,7 +247,10 @@ class Networking(ContainerOperation, kw_only=True):
         await self.service.finish_restore()
 
     async def restore(self, container: Container) -> None:
-        """Adopt the network state of a container that outlived the daemon. Raises NotFound."""
+        """Adopt the network state of a container that outlived the daemon.
+
+        Does nothing in `container:` mode. Raises NotFound.
+        """
         if parse_container_mode(container.host.NetworkMode) is not None:
             return
         endpoints = [
@@ -277,7 +286,7 @@ def _should_withhold_traffic(container: Container) -> bool:
 
 
 def _can_change_firewall(host: HostSettings) -> bool:
-    """Return whether processes in the container can list and change its firewall rules."""
+    """Return whether the container is privileged or adds NET_ADMIN, and so controls its rules."""
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     return host.Privileged or bool(added & {"ALL", "NET_ADMIN"})
 

@@ -20,9 +20,10 @@ from sampan.runtime.monitor_control import MonitorGone
 
 class Pauser(ContainerOperation):
     async def pause(self, name_or_id: str) -> None:
-        """Wait for data claims on the container, freeze it and publish `pause`.
+        """Wait for a start in progress and for data claims, freeze the container, publish `pause`.
 
-        Raises NoSuchContainer and Conflict (not running, restarting, paused already).
+        Raises NoSuchContainer, Conflict (not running, restarting, paused already), and Unsupported
+        if this engine cannot pause.
         """
         settled = await self.live.starts.get_after_start(self.registry, name_or_id)
         async with self._lock_when_unclaimed(settled.id) as container:

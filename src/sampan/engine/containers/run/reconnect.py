@@ -75,7 +75,12 @@ class Reconnector(ContainerOperation, kw_only=True):
             self._active.discard(identifier)
 
     async def _reconcile(self, sharer: Container) -> None:
-        """Save the sharer's current owner; if a restart is due, restart it or check again later."""
+        """Save the sharer's current owner; if a restart is due, restart it or check again later.
+
+        It waits while the sharer is starting or suspended, or the owner is being replaced or not
+        ready. Nothing happens to a sharer that is being removed or has no owner; a paused one isn't
+        restarted.
+        """
         owner = self._find_owner(sharer)
         if owner is None or sharer.state.removing:
             return
@@ -90,7 +95,11 @@ class Reconnector(ContainerOperation, kw_only=True):
             await self._restart(sharer, owner)
 
     def _find_owner(self, sharer: Container) -> Container | None:
-        """Return the owner of the sharer's namespace, or the replacement of a removed owner."""
+        """Return the owner of the sharer's namespace, the replacement of a removed owner, or None.
+
+        A replacement has one of the saved owner names, is not being removed, and does not depend on
+        the sharer.
+        """
         owner = self.registry.find(get_namespace_owner(sharer.host))
         if owner is not None or sharer.share is None:
             return owner
@@ -112,7 +121,11 @@ class Reconnector(ContainerOperation, kw_only=True):
         )
 
     def _with_owner(self, sharer: Container, owner: Container) -> Container:
-        """Return the sharer's record with the owner's id and names, and the decision to restart."""
+        """Return the sharer's record with the owner's id and names, and the decision to restart.
+
+        A running sharer needs a restart if a restarted or replaced owner has another namespace. A
+        sharer that a user stopped, or a foreground `run --rm`, never does.
+        """
         share = sharer.share or NetworkShare()
         host = sharer.host
         state = sharer.state
@@ -133,7 +146,11 @@ class Reconnector(ContainerOperation, kw_only=True):
         )
 
     async def _restart(self, sharer: Container, owner: Container) -> None:
-        """Stop and start the sharer. Skip the start if a user stopped it or the owner exited."""
+        """Stop and start the sharer, clear its `reconnecting` flag, and publish `restart`.
+
+        If a user stopped it or the owner exited meanwhile, skip the start and check again. A failed
+        start also clears the flag, and raises.
+        """
         log.info(fields("container.reconnecting", id=sharer.id, owner=owner.id))
         await self.stopper.stop_for_restart(sharer)
         current_owner = self.registry.find(owner.id)
@@ -173,6 +190,10 @@ def _is_ready(owner: Container) -> bool:
 
 
 def _have_same_namespace(sharer: Container, owner: Container) -> bool:
+    """Return whether both processes share the first of net, PID and IPC in `container:` mode.
+
+    Return False if either process has exited.
+    """
     modes = {"net": sharer.host.NetworkMode, "pid": sharer.host.PidMode, "ipc": sharer.host.IpcMode}
     kind = next(kind for kind, mode in modes.items() if parse_container_mode(mode))
     try:

@@ -94,7 +94,10 @@ class Remover(ContainerOperation, kw_only=True):
                 await self.remove(hidden.id, force=True, volumes=volumes)
 
     async def _kill(self, container: Container) -> None:
-        """Cancel a pending restart, record a stop request, kill the container and wait."""
+        """Cancel a pending restart, record a stop request, kill the container and wait.
+
+        A container that is already removed is not an error.
+        """
         self.stopper.restarts.cancel(container.id)
         with self.registry.skip_fsync(container.id):
             try:
@@ -115,7 +118,10 @@ class Remover(ContainerOperation, kw_only=True):
         await self.registry.update(parent.id, partial(replace, links=remaining))
 
     def list_prunable(self, filters: Filters) -> list[Container]:
-        """Return the matching stopped containers that no update or exclusion rule protects."""
+        """Return the matching stopped containers that no update or exclusion rule protects.
+
+        The filters are `label`, `label!` and `until`. Raises InvalidArgument for an invalid filter.
+        """
         filters.check_keys(PRUNE_FILTERS)
         before_ns = _parse_until_ns(filters)
         updating = {hidden.replacement_state.other for hidden in self.registry.list_hidden()}
@@ -148,7 +154,10 @@ class Remover(ContainerOperation, kw_only=True):
         return removed, reclaimed
 
     async def _prune(self, identifier: ContainerId, slots: asyncio.Semaphore) -> int | None:
-        """Remove one container and return its size; None if it was started or removed meanwhile."""
+        """Remove one container, and return the size of its writable layer.
+
+        Return None if it is starting, or was started or removed meanwhile.
+        """
         async with slots:
             if identifier in self.live.starts:  # its start may hang, on a dead file server
                 return None
@@ -161,6 +170,10 @@ class Remover(ContainerOperation, kw_only=True):
 
 
 def _is_prunable(container: Container, filters: Filters, before_ns: int | None) -> bool:
+    """Return whether the container is stopped, created before `before_ns` and matches the labels.
+
+    A container that is being removed or reconnected to its namespace's owner is not prunable.
+    """
     return (
         not container.state.running
         and not container.state.removing
@@ -172,6 +185,10 @@ def _is_prunable(container: Container, filters: Filters, before_ns: int | None) 
 
 
 def _parse_until_ns(filters: Filters) -> int | None:
+    """Return the time of the `until` filter, or None if there is none.
+
+    Raises InvalidArgument for an invalid value, or more than one.
+    """
     values = filters.get("until")
     if not values:
         return None

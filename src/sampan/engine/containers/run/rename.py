@@ -14,10 +14,10 @@ class Renamer(ContainerOperation, kw_only=True):
     networking: Networking
 
     async def rename(self, name_or_id: str, name: str) -> None:
-        """Rename a container and its endpoints, and publish `rename`.
+        """Rename a container and its endpoints, and publish `rename` with the `oldName`.
 
-        Raises NoSuchContainer, Conflict (name taken) and InvalidArgument (invalid or unchanged
-        name).
+        Raises NoSuchContainer, Conflict (name taken) and InvalidArgument (empty, invalid or
+        unchanged name).
         """
         original = self.registry.get(name_or_id)
         if not name:

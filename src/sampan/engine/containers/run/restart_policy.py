@@ -20,9 +20,10 @@ class RestartManager:
         self._suspended: dict[ContainerId, bool] = {}  # whether a start follows
 
     def decide(self, container: Container, *, exit_code: int, now_ns: int) -> RestartDecision:
-        """Decide whether and when to restart a container, and update its backoff delay.
+        """Decide whether and when to restart a container, and update or reset its backoff delay.
 
-        `container` is the record from before the exit.
+        `container` is the record from before the exit. A suspended container counts as stopped by a
+        user.
         """
         decision = restart.decide_after_exit(
             container.host.RestartPolicy,

@@ -103,7 +103,8 @@ class Restorer(ContainerOperation, kw_only=True):
     async def _connect_to_monitors(self) -> dict[ContainerId, MonitorResult]:
         """Query the earlier daemon's monitors concurrently for their task or exit status.
 
-        A failure is returned as that container's result, not raised.
+        Containers without a task directory are omitted. A failure is returned as that container's
+        result, not raised.
         """
         slots = asyncio.Semaphore(MAX_CONCURRENT_ADOPTIONS)
 
@@ -119,13 +120,18 @@ class Restorer(ContainerOperation, kw_only=True):
         return dict(zip([container.id for container in containers], monitors, strict=True))
 
     def _list_task_directories(self) -> set[str]:
+        """Return the names (container ids) in the tasks directory; empty if it is missing."""
         directory = self.paths.task_dirs
         return {entry.name for entry in directory.iterdir()} if directory.exists() else set()
 
     async def _restore(
         self, container: Container, monitor: MonitorResult, running: set[ContainerId]
     ) -> RestartDecision | None:
-        """Adopt a container's run or handle its exit; return the restart decision, if any."""
+        """Adopt a container's run or handle its exit; return the restart decision, if any.
+
+        An adopted container is added to `running`. A run without monitor or recorded exit ends with
+        code 137. If `monitor` is an exception, it is raised.
+        """
         if isinstance(monitor, BaseException):
             raise monitor
         if isinstance(monitor, ContainerTask):
@@ -145,7 +151,12 @@ class Restorer(ContainerOperation, kw_only=True):
     # --- running ----------------------------------------------------------------------------------
 
     async def _adopt(self, container: Container, task: ContainerTask) -> bool:
-        """Adopt a running task; kill it and return False if its start wasn't committed."""
+        """Adopt a running task: its root mount, networks and supervision; return True.
+
+        Also repeats a pause, thaws a leftover freeze, and undoes an unfinished `update`. A lost
+        network is only logged. If the start wasn't committed, kill the task, remove an AutoRemove
+        container, and return False.
+        """
         if not container.state.pid:
             # The process was launched, but the start was never committed or reported.
             log.info(fields("container.start_undone", id=container.id))
@@ -177,7 +188,11 @@ class Restorer(ContainerOperation, kw_only=True):
     async def _handle_exit(
         self, container: Container, status: ExitStatus, *, is_recorded: bool = True
     ) -> RestartDecision | None:
-        """Handle an exit that happened without a daemon; `is_recorded` is False after a reboot."""
+        """Handle an exit that happened without a daemon, discard the task, and return the decision.
+
+        `is_recorded` is False after a reboot, where the policy's rule for daemon startup decides.
+        An uncommitted start is treated as a stopped container.
+        """
         spec = self.resources.task_files.spec(container)
         if not container.state.pid and not container.state.restarting:
             # The start was never committed or reported.
@@ -199,7 +214,11 @@ class Restorer(ContainerOperation, kw_only=True):
             await self.starter.deleter.delete(container, volumes=True)
 
     async def _restore_stopped(self, container: Container) -> RestartDecision | None:
-        """Finish a stopped container's removal, or return its policy's decision at boot."""
+        """Finish a stopped container's removal, or return its policy's decision at boot.
+
+        AutoRemove containers are removed with their anonymous volumes. `restarting` is cleared if
+        no restart follows. Returns None for a container that is removed or has never started.
+        """
         if container.id not in self.registry:  # removed along with its uncommitted start
             return None
         if container.state.removing or container.auto_remove:  # even if never started, like dockerd

@@ -111,7 +111,7 @@ class RootFilesystems(ContainerOperation, kw_only=True):
 
     @asynccontextmanager
     async def mounted(self, identifier: ContainerId) -> AsyncIterator[Path]:
-        """Keep the root file system mounted for the block, and yield its path."""
+        """Keep the root file system mounted, writable, for the block, and yield its path."""
         path = await self.acquire(identifier)
         try:
             yield path
@@ -201,6 +201,10 @@ class RootFilesystems(ContainerOperation, kw_only=True):
         return create_view(root)
 
     def _mount(self, identifier: ContainerId, volatile: bool, writing: bool) -> None:
+        """Mount the root, read-only unless `writing`, and create the files that cAdvisor needs.
+
+        Blocks. Raises NotFound if the snapshot was removed.
+        """
         target = self.paths.rootfs(identifier)
         mounts = self.snapshots.mounts(  # NotFound: it was removed
             identifier, volatile=volatile, shifted=self.is_shifted(identifier)
@@ -214,6 +218,7 @@ class RootFilesystems(ContainerOperation, kw_only=True):
             self._read_only.add(identifier)
 
     def _make_writable(self, identifier: ContainerId) -> None:
+        """Remount a read-only root as writable, and record that. Blocks."""
         make_writable(self.paths.rootfs(identifier))
         self._read_only.discard(identifier)
 
@@ -231,6 +236,7 @@ class RootFilesystems(ContainerOperation, kw_only=True):
             target.rmdir()
 
     def _remove(self, identifier: ContainerId, mounted: bool) -> None:
+        """Unmount the root if `mounted`, and delete the snapshot and the container's directory."""
         if mounted:
             self._unmount(identifier)
         self.snapshots.remove(identifier)

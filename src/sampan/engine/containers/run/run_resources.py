@@ -50,7 +50,11 @@ class RunResources(Collaborator, kw_only=True):
     _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts)
 
     async def acquire(self, container: Container, undo: AsyncExitStack) -> AcquiredResources:
-        """Acquire all resources of a run concurrently, and push their release on `undo`."""
+        """Acquire all resources of a run concurrently, and push their release on `undo`.
+
+        Mounts missing cgroup hierarchies first. The features' `claim` hooks run before, and their
+        `acquire` hooks afterwards. A failure is raised once all steps have ended.
+        """
         self._hierarchies.mount_missing()
         for feature in self.features:
             undo.callback(feature.release, container)
@@ -87,7 +91,10 @@ class RunResources(Collaborator, kw_only=True):
         await run_shielded(partial(self.networking.disconnect, container), what="disconnect")
 
     async def release(self, container: Container) -> None:
-        """Release an exited run's mounts. Can be slow: unmounting the root writes its data back."""
+        """Release an exited run's mounts; failures are only logged.
+
+        Can be slow: unmounting the root writes its data back.
+        """
         steps = {"unmount the root": self._release_rootfs}
         if container.mounts:
             steps |= {

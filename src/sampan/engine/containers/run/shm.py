@@ -40,6 +40,7 @@ class SharedMemory(ContainerOperation, kw_only=True):
                     _unmount(target)
 
     def _mount(self, container: Container) -> None:
+        """Mount a tmpfs of `ShmSize` with mode 1777, owned by the container's root user. Blocks."""
         target = self.paths.shm(container.id)
         target.mkdir(parents=True, exist_ok=True, mode=0o700)
         userns = self.remapping.get_userns(container.host)

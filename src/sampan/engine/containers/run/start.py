@@ -68,7 +68,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     probes: HealthChecks
 
     async def start(self, name_or_id: str) -> None:
-        """Wait for data claims, start the container and publish `start`.
+        """Wait for data claims, cancel a pending restart, start the container and publish `start`.
 
         Once begun, the start continues even if the caller is cancelled. A failed launch is saved in
         the record, and removes an AutoRemove container.
@@ -85,6 +85,11 @@ class ContainerStarter(ContainerOperation, kw_only=True):
             await self.background.run_to_completion(self._start(container.id), what="start")
 
     async def _start(self, identifier: ContainerId) -> None:
+        """Do a user's start under the lifecycle lock, tracked as a start in progress.
+
+        Waits briefly for dependencies, and resets the stop request and the restart count. Raises
+        NotModified (running or being updated), Conflict, and the errors of `_launch`.
+        """
         with self.live.starts.track(identifier):
             async with self.registry.lock(identifier):
                 container = self.registry.get(identifier)
@@ -110,7 +115,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
         return identifier in self.live.starts or bool(container and container.state.pid)
 
     def _list_stopped_dependencies(self, container: Container) -> Collection[Container]:
-        """List the stopped containers that this container must wait for before it starts."""
+        """List the stopped containers that this one must wait for; none if an id is ambiguous."""
         try:
             return dependencies.list_stopped_dependencies(container, self.registry.find)
         except InvalidArgument:  # an ambiguous ID, which the start will report
@@ -119,7 +124,8 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     async def _restart_by_policy(self, identifier: ContainerId) -> RestartDecision | None:
         """Start a container for its restart policy; return a retry decision if that fails.
 
-        Do nothing if a user stopped or started it meanwhile: then it isn't restarting any more.
+        Waits for data claims. Returns None after a start, and without one if the container is in an
+        update, or was stopped, started or removed meanwhile.
         """
         candidate = self.registry.find(identifier)
         if candidate is None or not candidate.state.restarting:
@@ -172,7 +178,8 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     async def _launch(self, container: Container, *, by_user: bool) -> None:
         """Acquire a run's resources, start the container, publish `start` and supervise it.
 
-        On failure, releases the resources, records the error and raises it.
+        Also rewrites /etc/hosts of the containers that link to it. On failure, releases the
+        resources, and raises the error that `_record_failure` returns.
         """
         await pass_point(StoppingPoint.STARTING)
         try:
@@ -190,7 +197,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     async def _run(
         self, container: Container, acquired: AcquiredResources, *, by_user: bool
     ) -> Container:
-        """Write the bundle, attach waiting clients, launch the process and record it."""
+        """Write the bundle, attach waiting clients, launch the process, and commit the record."""
         with span("start.bundle"):
             run = await self.bundles.write(container, acquired)
         with run.held:
@@ -218,7 +225,11 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     async def _record_failure(
         self, container: Container, error: Exception, *, by_user: bool
     ) -> Exception:
-        """Record a failed start, apply AutoRemove, and return the error for the client."""
+        """Save a failed start in the record, apply AutoRemove, and return the error for the client.
+
+        A diagnosis replaces the error's hint. The recorder gets `start_failed`, unless a restart
+        policy only waits for a dependency or a swarm manager.
+        """
         client_error, code = _convert_start_error(error)
         message = (
             client_error.message if isinstance(client_error, SampanError) else str(client_error)
@@ -245,7 +256,10 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     # --- the run ----------------------------------------------------------------------------------
 
     def supervise(self, container: Container, task: ContainerTask) -> None:
-        """Register the task, start health checks, and handle exit and restart in the background."""
+        """Register the task, start health checks, and handle exit and restart in the background.
+
+        The task's OOM notifications publish `oom`.
+        """
         task.on_oom = lambda: self.publish(self.registry.find(container.id), "oom")
         self.live.tasks[container.id] = task
         self.probes.watch(container)
@@ -264,7 +278,8 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     async def restart_after(self, identifier: ContainerId, delay_s: float) -> None:
         """Restart a container after `delay_s`, and again while that fails and its policy allows.
 
-        Waits for dependencies that are starting or restarting. Returns if the restart is cancelled.
+        Waits for dependencies that are starting or restarting, and for data that is not restored
+        yet. Returns if the restart is cancelled.
         """
         decision: RestartDecision | None = RestartDecision(True, delay_s, "")
         while decision and decision.restart:
@@ -288,11 +303,12 @@ class ContainerStarter(ContainerOperation, kw_only=True):
                     decision = RestartDecision(True, RESTORE_POLL_S, "awaits a restore")
 
     def _is_restarting(self, identifier: ContainerId) -> bool:
+        """Return whether the container exists and its record is marked as restarting."""
         container = self.registry.find(identifier)
         return container is not None and container.state.restarting
 
     def _has_pending_dependencies(self, identifier: ContainerId) -> bool:
-        """Return whether a container that this one needs is still about to be started."""
+        """Return whether a stopped container that this one needs is starting or restarting."""
         container = self.registry.find(identifier)
         return container is not None and any(
             dependency.state.restarting or dependency.id in self.live.starts
@@ -312,7 +328,11 @@ def _check_startable(container: Container) -> None:
 
 
 def _convert_start_error(error: Exception) -> tuple[Exception, int]:
-    """Return the client's error for a failed start, and the exit code that inspect shows."""
+    """Return the client's error for a failed start, and the exit code that inspect shows.
+
+    LaunchFailed keeps its code, and becomes CommandNotStarted (126, 127) or Internal. OSError
+    becomes SystemFailed. Other errors are unchanged. All but LaunchFailed have code 128.
+    """
     if isinstance(error, OSError):
         return SystemFailed(error), START_FAILED_EXIT_CODE
     if not isinstance(error, LaunchFailed):

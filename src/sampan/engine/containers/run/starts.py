@@ -42,7 +42,10 @@ class StartTracker:
 
     @contextmanager
     def track(self, identifier: ContainerId) -> Iterator[None]:
-        """Mark a container as being started for the block. May be nested."""
+        """Mark a container as being started for the block, waking waiters at both ends.
+
+        May be nested.
+        """
         self._in_progress[identifier] += 1
         self.wake_waiters()
         try:

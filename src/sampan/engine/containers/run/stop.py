@@ -69,9 +69,10 @@ class Stopper(ContainerOperation, kw_only=True):
         self._publish(container.id, "stop")
 
     async def kill(self, name_or_id: str, signal_name: str = "") -> None:
-        """Send a signal, by default SIGKILL. Only SIGKILL waits for the exit.
+        """Send a signal, by default SIGKILL, and publish `kill`.
 
-        SIGKILL, SIGTERM and the stop signal mark the container as manually stopped. Raises
+        Only SIGKILL waits for the exit. SIGKILL, SIGTERM and the stop signal mark the container as
+        manually stopped, and drain its traffic first. Any signal cancels a pending restart. Raises
         NoSuchContainer, CannotKill if it is not running, and InvalidSignal.
         """
         signum = parse_signal(signal_name) if signal_name else int(signal.SIGKILL)
@@ -187,10 +188,12 @@ class Stopper(ContainerOperation, kw_only=True):
     async def _terminate(
         self, identifier: ContainerId, signum: int, timeout_s: float | None
     ) -> None:
-        """Send `signum`, then SIGKILL after `timeout_s`, and wait for the exit.
+        """Send `signum`, then SIGKILL after `timeout_s` (None: never), and wait for the exit.
 
-        Cancels a pending restart, and thaws a paused container. Raises Internal if the process
-        survives SIGKILL.
+        Cancels a pending restart, and does nothing else without a process. Waits for data claims,
+        drains traffic and thaws a paused container. Each signal publishes `kill`, and an expired
+        nonzero timeout is reported to the recorder. Raises Internal if the process survives
+        SIGKILL.
         """
         container = self.registry.find(identifier)
         if container is not None and container.state.restarting:
@@ -254,7 +257,7 @@ class Stopper(ContainerOperation, kw_only=True):
                     )
 
     async def _cancel_restart(self, identifier: ContainerId) -> None:
-        """Cancel the pending restart of a container that is between two runs."""
+        """Cancel a pending restart, wait for a start in progress, and clear `restarting`."""
         self.restarts.cancel(identifier)
         await self.live.starts.wait_for_start(identifier)
         async with self.registry.lock(identifier):
@@ -271,7 +274,10 @@ class Stopper(ContainerOperation, kw_only=True):
         self._publish(container.id, "kill", signal=str(signum))
 
     async def _unpause(self, container: Container) -> None:
-        """Unpause the container, since a frozen process gets no signals."""
+        """Unpause the container, since a frozen process gets no signals, and publish `unpause`.
+
+        The record changes in memory only. A process that has just exited is ignored.
+        """
         try:
             await self.live.get_task(container.id).resume()
         except (Conflict, Unavailable):
@@ -280,22 +286,26 @@ class Stopper(ContainerOperation, kw_only=True):
         self._publish(container.id, "unpause")
 
     def _choose_timeout_s(self, container: Container, requested: int | None) -> float | None:
-        """Return the grace period before SIGKILL; None means no limit."""
+        """Return the grace period before SIGKILL: requested, the container's, or the default.
+
+        A negative value gives None, which means no limit.
+        """
         choices = (requested, container.config.StopTimeout, self.timeout_s)
         timeout = next(choice for choice in choices if choice is not None)
         return None if timeout < 0 else float(timeout)
 
     def _publish(self, identifier: ContainerId, action: str, **extra: str) -> None:
+        """Publish an event with the container's current record, unless it was removed."""
         self.publish(self.registry.find(identifier), action, **extra)
 
 
 def is_stop_signal(container: Container, signum: int) -> bool:
-    """Return whether a user who sends this signal wants the container to stay stopped."""
+    """Return whether the signal requests a stop: SIGKILL, SIGTERM or the container's own."""
     return signum in {signal.SIGKILL, signal.SIGTERM, choose_stop_signal(container)}
 
 
 def choose_stop_signal(container: Container) -> int:
-    """Return the container's stop signal; SIGTERM if its image names an unknown one."""
+    """Return the container's stop signal; SIGTERM if it has none or an unknown one."""
     try:
         return parse_signal(container.config.StopSignal or "SIGTERM")
     except InvalidSignal:

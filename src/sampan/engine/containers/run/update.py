@@ -98,7 +98,11 @@ class Updater(ContainerOperation, kw_only=True):
     def _plan_update(
         self, container: Container, request: UpdateRequest
     ) -> tuple[HostSettings, Sequence[str]]:
-        """Validate an update; return the merged host settings and the warnings."""
+        """Validate an update; return the merged host settings and the warnings.
+
+        Limits that can't be updated or that the host doesn't support are discarded with a warning.
+        Raises InvalidArgument, and CannotUpdate (being removed, conflicting settings).
+        """
         if container.state.removing or container.state.dead:
             raise CannotUpdate(container, 'container is marked for removal and cannot be "update"')
         warnings = limits.check_resources(_drop_swap_without_memory(request), self.host_limits)
@@ -112,7 +116,7 @@ class Updater(ContainerOperation, kw_only=True):
     async def _apply_limits(
         self, container: Container, before: HostSettings, after: HostSettings
     ) -> None:
-        """Write the limits that differ to the container's cgroup. Raises CannotUpdate."""
+        """Write the limits that differ to the cgroup and its systemd scope. Raises CannotUpdate."""
         changed_limits = diff_limits(before, after)
         if changed_limits == CgroupLimits():
             return
@@ -125,7 +129,11 @@ class Updater(ContainerOperation, kw_only=True):
 
 
 def merge_update(container: Container, request: UpdateRequest) -> HostSettings:
-    """Return the container's settings with the request's changes. Raises CannotUpdate."""
+    """Return the container's settings with the request's updatable fields that are set.
+
+    An empty block I/O list, or a PID limit of 0 or less, removes the limit. Raises CannotUpdate for
+    conflicting settings.
+    """
     for reason in _list_conflicts(container, request):
         raise CannotUpdate(container, reason)
     changes: dict[str, Any] = {
@@ -152,6 +160,11 @@ def _list_unchangeable(request: UpdateRequest) -> Iterator[str]:
 
 
 def _list_conflicts(container: Container, request: UpdateRequest) -> Iterator[str]:
+    """Yield a message for each conflict between the request and the container's settings.
+
+    These are a restart policy with AutoRemove, NanoCpus with a CPU period or quota, and a memory
+    limit above the unchanged swap limit.
+    """
     host = container.host
     if request.RestartPolicy.Name not in {"", "no"} and container.auto_remove:
         yield ("Restart policy cannot be updated because AutoRemove is enabled for the container")

@@ -16,7 +16,10 @@ class VolumeMounts(ContainerOperation, kw_only=True):
     store: VolumeStore
 
     async def acquire(self, container: Container) -> None:
-        """Mount the container's volumes and publish their events. Raises NotFound."""
+        """Mount the container's volumes, all or none, and publish `mount` for each.
+
+        Raises NotFound.
+        """
         points = list(_list_volumes(container))
         if not points:
             return
@@ -32,7 +35,7 @@ class VolumeMounts(ContainerOperation, kw_only=True):
             self.events.publish("volume", "mount", point.name, attributes)
 
     async def release(self, container: Container) -> None:
-        """Unmount the volumes that no other container uses, and publish their events."""
+        """Unmount the volumes that no other running container uses; publish `unmount` for all."""
         points = list(_list_volumes(container))
         if not points:
             return
@@ -48,6 +51,7 @@ class VolumeMounts(ContainerOperation, kw_only=True):
             self.events.publish("volume", "unmount", point.name, attributes)
 
     def _acquire_all(self, container: Container, points: list[MountPoint]) -> None:
+        """Acquire the mount of each volume, all or none. Blocks. Raises NotFound."""
         with ExitStack() as undo:
             for point in points:
                 volume = self.store.get(point.name)
@@ -58,6 +62,7 @@ class VolumeMounts(ContainerOperation, kw_only=True):
     def _release_all(
         self, container: Container, points: list[MountPoint], in_use: Collection[str]
     ) -> None:
+        """Release each volume that still exists; those named in `in_use` remain mounted. Blocks."""
         for point in points:
             if volume := self.store.find(point.name):
                 self.store.mounter.release(volume, container.id, is_used=point.name in in_use)

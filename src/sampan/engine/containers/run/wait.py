@@ -54,11 +54,19 @@ class Waiter(ContainerOperation):
         )
 
     def _record_wait(self, container: Container) -> None:
-        """Record that a client received the exit status, which never happens with `run -d`."""
+        """Record that a client received the exit status, unless the container has AutoRemove.
+
+        That never happens with `run -d`.
+        """
         if not container.auto_remove:
             self.record_note(container, "wait")  # awaited, then removed: not a problem
 
     def _make_future(self, container: Container, condition: str) -> asyncio.Future[WaitOutcome]:
+        """Return a future that completes when the condition is met.
+
+        Unless it is `removed` or `next-exit`, a stopped container gives its last exit code at once,
+        but a start in progress is waited for, together with its run.
+        """
         if condition == REMOVED:
             return self.live.wait_for_removal(container.id)
         if condition == NEXT_EXIT or container.state.running:

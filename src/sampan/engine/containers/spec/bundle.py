@@ -96,7 +96,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
             return WrittenBundle(config, Health() if probe else None, stack.pop_all(), files)
 
     def _resolve_config(self, container: Container) -> ContainerConfig:
-        """Return the container's config, with the hostname of its network's owner."""
+        """Return the container's config, with the host and domain name of its network's owner."""
         owner = find_network_owner(container, self.registry.find)
         if owner is None:
             return container.config
@@ -145,6 +145,10 @@ class BundleWriter(ContainerOperation, kw_only=True):
     def _collect_etc_input(
         self, container: Container, resolved_links: ResolvedLinks
     ) -> EtcFilesInput:
+        """Collect the addresses, links, DNS mode and host gateways for the /etc files.
+
+        Without host gateways of the daemon, the container's first gateway is used.
+        """
         endpoints = [
             network.endpoint for network in container.networks.values() if network.endpoint
         ]
@@ -166,7 +170,13 @@ class BundleWriter(ContainerOperation, kw_only=True):
         namespaces: RunNamespaces,
         stack: ExitStack,
     ) -> None:
-        """Write a container's /etc files, prepare its mounts, and write its config.json."""
+        """Write a container's /etc files, prepare its mounts, and write its config.json.
+
+        Blocks. In `container:` network mode, the owner's /etc files are used instead. Creates
+        missing bind sources, and the placeholders and working directory in the rootfs. Temporary
+        mounts last until `stack` is closed. Raises InvalidArgument for an invalid mount or a
+        missing mounted file.
+        """
         root_ids = namespaces.ids.root if namespaces.ids else None
         if parse_container_mode(container.host.NetworkMode) is None:
             self.files.write(container, self._collect_etc_input(container, resolved_links))
@@ -216,6 +226,11 @@ class BundleWriter(ContainerOperation, kw_only=True):
         namespaces: RunNamespaces,
         mounts: tuple[SpecMount, ...],
     ) -> dict[str, Any]:
+        """Return the container's OCI runtime spec.
+
+        Blocks. Resolves the user in `rootfs`, the seccomp profile and the devices (all of the
+        host's if privileged), and prepares the AppArmor profile. Raises UnknownUser, NoSuchDevice.
+        """
         config = container.config
         host = container.host
         user = resolve_user(rootfs, config.User, host.GroupAdd or [])

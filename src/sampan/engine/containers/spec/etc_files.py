@@ -34,7 +34,10 @@ EtcPaths = Sequence[tuple[Path, str]]  # each file's path on the host and in the
 def find_etc_paths(
     container: Container, registry: ContainerRegistry, paths: ContainerPaths
 ) -> EtcPaths:
-    """Return the /etc files of the container's network owner. Raises NoSuchContainer."""
+    """Return resolv.conf, hostname and hosts of the container's network owner.
+
+    Raises NoSuchContainer if that owner is gone.
+    """
     owner = find_network_owner(container, registry.get) or container
     etc_paths = paths.resolv_conf(owner.id), paths.hostname(owner.id), paths.hosts(owner.id)
     return [(path, f"/etc/{path.name}") for path in etc_paths]
@@ -75,6 +78,11 @@ class EtcFiles:
             os.chown(path(container.id), *owner)
 
     def write_hosts(self, container: Container, etc_input: EtcFilesInput) -> None:
+        """Rewrite the hosts file with the container's own names, its extra hosts and its links.
+
+        In host network mode, extra hosts and links are appended to a copy of the host's file.
+        Raises NoHostGateway.
+        """
         extra_hosts = container.host.ExtraHosts or ()
         extra = [
             *resolve_extra_hosts(extra_hosts, lambda: etc_input.host_gateways),
@@ -95,7 +103,10 @@ class EtcFiles:
         _rewrite(self._paths.hosts(container.id), text)
 
     def handle_network_change(self, before: Container, after: Container) -> None:
-        """Update the container's own hosts entries, and switch to embedded DNS if it gained it."""
+        """Update the container's own hosts entries, and switch to embedded DNS if it gained it.
+
+        A file that is unreadable or huge is left alone.
+        """
         hosts = _read_bounded(self._paths.hosts(after.id))
         if hosts is not None:
             old = _render_own_lines(before)
@@ -118,7 +129,11 @@ class EtcFiles:
             _rewrite(path, files.render_resolv_conf(current, embedded=True))
 
     def _render_resolv_conf(self, container: Container, etc_input: EtcFilesInput) -> str:
-        """Return the text of resolv.conf; in the host's network it keeps loopback servers."""
+        """Return the text of resolv.conf; in the host's network it keeps loopback servers.
+
+        Servers, search domains and options are each the container's, else the daemon's, else the
+        host's. In the host's network without such settings, it is a copy of the host's file.
+        """
         host = container.host
         dns = self._dns
         servers = tuple(host.Dns or dns.servers)
@@ -174,7 +189,10 @@ def _read_bounded(path: Path) -> str | None:
 
 
 def _rewrite(path: Path, text: str) -> None:
-    """Overwrite a file in place without emptying it: programs read it at any time."""
+    """Create or overwrite a file with mode 644, in place and without emptying it first.
+
+    Programs read it at any time.
+    """
     body = text.encode(errors="surrogateescape")
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:

@@ -38,7 +38,8 @@ def add_submount_binds(
 ) -> tuple[SpecMount, ...]:
     """Add a bind for each mount below a recursive bind, except those under `engine_dir`.
 
-    `root_ids` are the uid and gid of the container's root on the host.
+    The option "rro" becomes "ro". `root_ids` are the uid and gid of the container's root on the
+    host.
     """
     all_mounts: list[SpecMount] = []
     for mount in mounts:
@@ -52,7 +53,10 @@ def add_submount_binds(
 def _list_submount_binds(
     mount: SpecMount, engine_dir: Path, root_ids: tuple[int, int]
 ) -> Iterator[SpecMount]:
-    """Yield a bind for each submount outside `engine_dir` that the container's root can reach."""
+    """Yield a bind for each submount outside `engine_dir` that the container's root can reach.
+
+    The binds are not recursive, and are read-only only if `mount` is "rro".
+    """
     source = Path(mount.source).resolve()
     options = tuple(_SUBMOUNT_OPTIONS.get(option, option) for option in mount.options)
     for point in dict.fromkeys(map(Path, list_mounts_below(source))):
@@ -65,7 +69,7 @@ def _list_submount_binds(
 
 
 def _can_enter(directory: Path, user: tuple[int, int]) -> bool:
-    """Return whether the directory's mode lets the (uid, gid) `user` enter it."""
+    """Return whether the directory's mode lets the (uid, gid) `user` enter it; False on error."""
     try:
         directory_stat = directory.stat()
     except OSError:

@@ -49,7 +49,10 @@ def resolve_destinations(spec: dict[str, Any]) -> None:
 
 
 def _check_not_in_proc(path: str, source: str | None) -> None:
-    """Refuse a mount that would hide the runtime's masks in /proc, as runc does."""
+    """Raise InvalidArgument for a mount that would hide the runtime's masks in /proc.
+
+    As in runc, a procfs at /proc and the files of `_REPLACEABLE_IN_PROC` are allowed.
+    """
     if path == "/proc":
         if not (source and Path(source).is_mount() and Path(source, "self/stat").exists()):
             raise InvalidArgument('"/proc" cannot be mounted because it is not of type proc')
@@ -66,7 +69,8 @@ class MountDestinations:
     def add(self, destination: str, source: str | None) -> str:
         """Add a mount, and return its resolved path in the container.
 
-        A `source` of None means an empty file system.
+        A `source` of None means an empty file system. Earlier mounts at or below the path are
+        covered.
         """
         parts = tuple(
             follow_links(destination, lambda path: _read_link(self._sources, tuple(path)))

@@ -38,10 +38,11 @@ def build(
     *,
     map_mount: Callable[[MountPoint], MountPoint] = lambda point: point,
 ) -> tuple[SpecMount, ...]:
-    """Return the container's mounts for config.json, parents first. Blocks.
+    """Return the container's mounts, `--tmpfs` and `etc` files for config.json, parents first.
 
-    Subpaths of volumes are mounted below `pin_dir` until `stack` is closed. `map_mount` may replace
-    each mount's source (see idmapped_volumes.py).
+    The `etc` files are read-only if the rootfs is. Subpaths of volumes are mounted below `pin_dir`
+    until `stack` is closed. `map_mount` may replace each mount's source (see idmapped_volumes.py).
+    Blocks. Raises NotFound for a bad subpath, InvalidArgument for unsupported propagation.
     """
     mounts = [
         _to_spec_mount(map_mount(_pin_subpath(point, pin_dir, stack))) for point in container.mounts
@@ -64,10 +65,10 @@ def build(
 
 
 def add_tmpfs_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ...]:
-    """Give each tmpfs without a mode the mode of the directory that it covers.
+    """Give each tmpfs without a mode the mode of the directory that it covers in `rootfs`.
 
-    Creates that directory if it is missing. runc copies the mode and crun doesn't; sshd and others
-    refuse a world-writable /root or /run.
+    Creates that directory if it is missing, and skips a tmpfs below another mount. runc copies the
+    mode and crun doesn't; sshd and others refuse a world-writable /root or /run.
     """
     destinations = {f"{mount.destination}/" for mount in mounts}
     adjusted = []
@@ -111,7 +112,9 @@ def _ensure_covered_directory(rootfs: Path, destination: str) -> int:
 def _to_spec_mount(point: MountPoint) -> SpecMount:
     """Convert a container's mount point to a mount of the OCI runtime spec.
 
-    Raises InvalidArgument if the host mount does not support the requested propagation.
+    All but tmpfs become binds, by default recursive and rprivate. A read-only bind of a directory
+    gets "rro" if `read_only_below` is set and the kernel supports it. Raises InvalidArgument if the
+    host mount does not support the requested propagation.
     """
     access = "rw" if point.rw else "ro"
     if point.type == "tmpfs":
@@ -135,8 +138,8 @@ def _to_spec_mount(point: MountPoint) -> SpecMount:
 def _pin_subpath(point: MountPoint, pin_dir: Path, stack: ExitStack) -> MountPoint:
     """Bind a subpath to a private mount point, so that it cannot be swapped for a symlink.
 
-    The mount lasts until `stack` closes. Raises NotFound if the subpath is inaccessible or resolves
-    outside the source.
+    Returns the mount with that source, or unchanged if it has no subpath. The bind lasts until
+    `stack` closes. Raises NotFound if the subpath is inaccessible or resolves outside the source.
     """
     if not point.subpath:
         return point
@@ -161,7 +164,10 @@ def _pin_subpath(point: MountPoint, pin_dir: Path, stack: ExitStack) -> MountPoi
 
 
 def _check_propagation(source: str, propagation: str) -> None:
-    """Refuse shared or slave propagation from a source that isn't mounted so on the host."""
+    """Raise InvalidArgument if the source's mount on the host can't provide the propagation.
+
+    Shared needs a shared mount; slave needs a shared or slave mount.
+    """
     mode = propagation.removeprefix("r")
     if mode == "private":
         return
@@ -194,7 +200,10 @@ def check_mounted_files(container: Container) -> None:
 
 
 def create_bind_sources(points: Iterable[MountPoint]) -> None:
-    """Create the missing host directories of `-v`; raise NoBindSource for others. Blocks."""
+    """Create the missing host directories of `-v`; raise NoBindSource for others. Blocks.
+
+    Raises InvalidArgument if a directory cannot be created.
+    """
     for point in points:
         if point.type != "bind":
             continue

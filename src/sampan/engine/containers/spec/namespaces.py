@@ -78,9 +78,10 @@ class NamespaceResolver(Collaborator, kw_only=True):
         )
 
     def _resolve_user(self, host: HostSettings, userns: UserNamespace) -> str:
-        """Return the user namespace to join: that of a container whose namespaces are shared.
+        """Return the user namespace to join: that of a running `container:` target, or `userns`.
 
-        It may differ from `userns` if that container has run since an earlier daemon.
+        The two may differ if the target has run since an earlier daemon. Raises OtherUserNamespace
+        if its ID map differs.
         """
         path = userns.path
         for mode in (host.NetworkMode, host.IpcMode, host.PidMode):
@@ -93,7 +94,10 @@ class NamespaceResolver(Collaborator, kw_only=True):
         return path
 
     def _resolve_pid(self, mode: str) -> str:
-        """Resolve a PID mode to the host's, a private one, or a container's namespace path."""
+        """Resolve a PID mode to the host's, a private one, or a container's namespace path.
+
+        Raises CannotJoin if that container is missing or not running.
+        """
         if mode == "host":
             return HOST_NAMESPACE
         name = parse_container_mode(mode)
@@ -111,7 +115,10 @@ class NamespaceResolver(Collaborator, kw_only=True):
         return target
 
     def _resolve_ipc(self, container: Container) -> tuple[str, str]:
-        """Return the container's IPC namespace and the /dev/shm that goes with it."""
+        """Return the container's IPC namespace and the host path of its /dev/shm.
+
+        The path is "" for a private tmpfs, and `NO_SHM` in mode `none`. Raises CannotJoin.
+        """
         mode = container.host.IpcMode
         name = parse_container_mode(mode)
         if name is not None:
@@ -123,7 +130,11 @@ class NamespaceResolver(Collaborator, kw_only=True):
         )
 
     def _join_ipc(self, target: Container) -> tuple[str, str]:
-        """Return the IPC namespace and the /dev/shm path for sharing with `target`."""
+        """Return the IPC namespace and the /dev/shm path for sharing with `target`.
+
+        A target in `host` or `container:` mode passes on what it uses. Raises CannotJoin if any
+        other target is not shareable.
+        """
         if target.host.IpcMode == "host" or parse_container_mode(target.host.IpcMode):
             return self._resolve_ipc(target)
         if target.host.IpcMode != SHAREABLE:

@@ -69,6 +69,7 @@ def make_log_target(container: Container) -> LogTarget | RemoteLog | None:
 
 
 def _make_file_target(container: Container, options: Mapping[str, str]) -> LogTarget | None:
+    """Return the log file with its rotation and attributes; None if the driver writes no file."""
     driver = container.host.LogConfig.Type
     if not drivers.has_log_file(driver, options):
         return None

@@ -37,7 +37,10 @@ class Remapping(Struct, frozen=True):
     flat_binds: frozenset[str] = frozenset()
 
     def get_userns(self, host: HostSettings) -> UserNamespace | None:
-        """Return the user namespace that a container with these settings gets at its next start."""
+        """Return the user namespace that a container with these settings gets at its next start.
+
+        That is None if remapping is off, with `--userns=host`, or if `find_conflict` has a reason.
+        """
         if self.userns is None or host.UsernsMode == HOST or find_conflict(host):
             return None
         return self.userns
@@ -53,7 +56,10 @@ class Remapping(Struct, frozen=True):
         return userns.ids if userns else None
 
     def list_incompatible(self, containers: Iterable[Container]) -> list[Container]:
-        """Return the containers without `--userns=host` that cannot be remapped."""
+        """Return the containers without `--userns=host` that cannot be remapped.
+
+        The list is empty if remapping is off.
+        """
         if self.userns is None:
             return []
         return [
@@ -63,7 +69,10 @@ class Remapping(Struct, frozen=True):
         ]
 
     def check(self, host: HostSettings) -> None:
-        """Raise NoUserNamespace if a new container's settings conflict with remapping."""
+        """Raise NoUserNamespace if a new container's settings conflict with remapping.
+
+        Conflicts are those of `find_conflict`, and `writable-cgroups`; `--userns=host` has none.
+        """
         if self.userns is None or host.UsernsMode == HOST:
             return
         if reason := find_conflict(host):

@@ -74,6 +74,11 @@ class Inspector(ContainerOperation, kw_only=True):
         return layer_bytes, layer_bytes + image_bytes
 
     def _describe(self, container: Container) -> ContainerInspect:
+        """Build the `inspect` response without the fields that require disk access.
+
+        The /etc file paths are those of the network's owner. They and the log path are empty until
+        a start has been attempted.
+        """
         path, *arguments = container.argv
         owner_id = (find_network_owner(container, self.registry.find) or container).id
         log_driver = container.host.LogConfig.Type
@@ -107,6 +112,7 @@ class Inspector(ContainerOperation, kw_only=True):
         )
 
     def _describe_links(self, container: Container) -> list[str] | None:
+        """Return the links to existing targets as `/TARGET:/CONTAINER/ALIAS`, or None."""
         links = []
         for link in container.links:
             target = self.registry.find(link.container_id)
@@ -117,7 +123,7 @@ class Inspector(ContainerOperation, kw_only=True):
     def _add_disk_fields(
         self, view: ContainerInspect, container: Container, size: bool
     ) -> ContainerInspect:
-        """Add the fields that require disk access. Blocks."""
+        """Add the overlay directories, the image's manifest and, with `size`, the sizes. Blocks."""
         if size:
             layer_bytes, total_bytes = self.measure_sizes(container)
             view = replace(view, SizeRw=layer_bytes, SizeRootFs=total_bytes)
@@ -127,7 +133,7 @@ class Inspector(ContainerOperation, kw_only=True):
         )
 
     def _describe_layers(self, container: Container) -> GraphDriverView:
-        """Return the container's overlay directories, as `inspect`'s GraphDriver."""
+        """Return the overlay directories as GraphDriver; without a snapshot, `Data` is None."""
         snapshots = self.rootfs.snapshots
         try:
             upper = snapshots.get_upper_dir(container.id)
@@ -163,6 +169,10 @@ def make_state_view(state: RunState) -> StateView:
 
 
 def make_network_settings(container: Container) -> NetworkSettingsView:
+    """Return `NetworkSettings`; the top-level addresses are those on the default bridge.
+
+    Unpublished exposed ports are listed only while the container has a network interface.
+    """
     networks = make_network_views(container)
     bridge = networks.get(BRIDGE, EndpointSettings())
     connected = any(

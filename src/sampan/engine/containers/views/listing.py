@@ -89,6 +89,7 @@ class Lister(ContainerOperation, kw_only=True):
     ) -> Rows:
         """Return the rows of the matching containers, newest first.
 
+        The old container of a stop-first update shows as restarting. Ports of features are hidden.
         Raises InvalidFilter, and NoSuchContainer for `before` and `since`.
         """
         filters.check_keys(FILTERS)
@@ -160,7 +161,13 @@ class Lister(ContainerOperation, kw_only=True):
     # --- filters ----------------------------------------------------------------------------------
 
     async def _compile_filter(self, key: str, filters: Filters) -> ContainerPredicate:
-        """Return one filter's predicate; any value may match, but all labels must match."""
+        """Return one filter's predicate, which any value satisfies.
+
+        For `label`, `annotation`, `before` and `since`, all values must match. Compose labels
+        inherited from the image don't count. `name` and `id` take regular expressions, `network` a
+        name or id prefix, and `ancestor` includes derived images. Raises InvalidFilter,
+        NoSuchContainer.
+        """
         values = filters.get(key)
         if key == "label":  # Compose would remove a container whose image names its project
             compose_keys = {
@@ -199,7 +206,10 @@ class Lister(ContainerOperation, kw_only=True):
         return lambda container: not accepted.isdisjoint(_FILTER_VALUES[key](container))
 
     def _find_descendants(self, values: Iterable[str]) -> set[Digest]:
-        """Return the ids of the named images and of all that were built from them. Blocks."""
+        """Return the ids of the named images and all built from them; skip unknown names.
+
+        Blocks.
+        """
         descendants: set[Digest] = set()
         pending: list[Digest] = []
         for text in values:
@@ -221,7 +231,11 @@ def _list_names(container: Container, links: LinkNames) -> list[str]:
 
 
 def _parse_value(key: str, value: str) -> Iterable[object]:
-    """Expand a value of the filter `key` to the values it matches. Raises InvalidFilter."""
+    """Expand a value of the filter `key` to the values it matches.
+
+    A port range gives (port, protocol) pairs, `exited` an integer, and "" nothing. Raises
+    InvalidFilter.
+    """
     if key in _FILTER_CHOICES and value not in _FILTER_CHOICES[key]:
         raise InvalidFilter(key, value, choices=_FILTER_CHOICES[key])
     try:
@@ -236,7 +250,7 @@ def _parse_value(key: str, value: str) -> Iterable[object]:
 
 
 def _matches(patterns: Iterable[str], text: str) -> bool:
-    """Return whether a pattern equals the text or matches it as a regular expression."""
+    """Return whether a pattern equals the text or, as a valid regular expression, occurs in it."""
     for pattern in patterns:
         if pattern == text:
             return True

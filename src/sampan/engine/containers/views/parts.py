@@ -19,7 +19,11 @@ from sampan.wire.containers import EndpointSettings
 
 
 def format_status(state: RunState, now_ns: int) -> str:
-    """Return the status column of `ps`: "Up 3 minutes (healthy)", "Exited (0) 2 hours ago"."""
+    """Return the status column of `ps`: "Up 3 minutes (healthy)", "Exited (0) 2 hours ago".
+
+    The suffix "(Paused)" replaces the health. A restarting container also shows its start error, up
+    to the first colon.
+    """
     if state.status in {"running", "paused"}:
         suffix = " (Paused)" if state.paused else _format_health_suffix(state.health)
         return f"Up {_format_age(state.started_ns, now_ns)}{suffix}"
@@ -35,6 +39,7 @@ def _format_age(since_ns: int, now_ns: int) -> str:
 
 
 def _format_health_suffix(health: Health | None) -> str:
+    """Return " (healthy)", " (unhealthy)" or " (health: starting)"; "" without health."""
     if health is None:
         return ""
     status = "health: starting" if health.status == HEALTH_STARTING else health.status
@@ -60,6 +65,7 @@ def make_health_view(health: Health | None) -> HealthView | None:
 
 
 def make_mount_view(point: MountPoint) -> MountView:
+    """Return the API view of a mount; a replaced Docker socket shows the requested path."""
     return MountView(
         Type=point.type,
         Name=point.name,

@@ -53,6 +53,7 @@ def summarise_row(row: ContainerRow) -> ContainerSummary:
 
 
 def _summarise_health(container: Container) -> HealthSummary:
+    """Return the health status and failing streak; the default summary unless running."""
     health = views.make_health_view(container.state.health) if container.state.running else None
     if health is None:
         return HealthSummary()
@@ -60,6 +61,10 @@ def _summarise_health(container: Container) -> HealthSummary:
 
 
 def _list_ports(container: Container) -> list[Port]:
+    """Return the published ports, then the other exposed ones; none without a sandbox.
+
+    A container in no network lists no exposed ports.
+    """
     if not container.sandbox:
         return []
     bindings = container.ports

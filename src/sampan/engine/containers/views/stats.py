@@ -47,7 +47,11 @@ class Stats(ContainerOperation, kw_only=True):
     async def _stream_samples(
         self, container: Container, *, follow: bool, one_shot: bool
     ) -> AsyncIterator[ContainerStats]:
-        """Yield the container's stats once, or every second if `follow` is set."""
+        """Yield the container's stats once, or with `follow` every second until it is removed.
+
+        Each has the previous sample's time and CPU usage. For that, a single result for a running
+        container takes two samples a second apart, unless `one_shot`.
+        """
         previous = _EMPTY_STATS
         if not one_shot and not follow and container.state.running:
             previous = await self.workers.run(self._take_sample, container)
@@ -108,6 +112,7 @@ class Stats(ContainerOperation, kw_only=True):
 
 
 def _describe_cpu(usage: GroupStats) -> CpuStats:
+    """Return the cgroup's CPU statistics, with the host's total CPU time and CPU count."""
     return CpuStats(
         cpu_usage=stats.CpuUsage(
             total_usage=usage.cpu.total_ns,
@@ -126,6 +131,7 @@ def _describe_cpu(usage: GroupStats) -> CpuStats:
 
 
 def _describe_io(entries: tuple[IoEntry, ...]) -> list[BlkioEntry] | None:
+    """Convert block I/O entries to their API form; return None if there are none."""
     return [
         BlkioEntry(major=entry.major, minor=entry.minor, op=entry.operation, value=entry.value)
         for entry in entries
@@ -133,7 +139,7 @@ def _describe_io(entries: tuple[IoEntry, ...]) -> list[BlkioEntry] | None:
 
 
 def _read_machine_cpu_ns() -> int:
-    """Add the first seven columns of the `cpu` row of /proc/stat, as Docker does."""
+    """Return the host's CPU time: the first seven `cpu` columns of /proc/stat, as in Docker."""
     with Path("/proc/stat").open() as lines:
         ticks = sum(map(int, lines.readline().split()[1:8]))
     return ticks * NANOS // os.sysconf("SC_CLK_TCK")

@@ -59,6 +59,10 @@ def list_namespace_members(init_pid: int) -> list[int]:
 
 
 def _run_ps(*args: str) -> subprocess.CompletedProcess[str]:
+    """Run `ps` and capture its output, whatever its exit status.
+
+    Raises TimeoutExpired after `PS_TIMEOUT_S`.
+    """
     return subprocess.run(
         ["ps", *args], capture_output=True, text=True, timeout=PS_TIMEOUT_S, check=False
     )
@@ -88,7 +92,8 @@ class Top(ContainerOperation, kw_only=True):
     async def top(self, reference: str, arguments: str) -> ProcessTable:
         """List a container's processes with the host's `ps`, and publish a `top` event.
 
-        Raises Conflict if the container is not running, and the errors of `list_processes`.
+        Waits for a start in progress. Raises Conflict if the container is not running, and the
+        errors of `list_processes`.
         """
         container = await self.live.starts.get_after_start(self.registry, reference)
         if not container.state.pid:

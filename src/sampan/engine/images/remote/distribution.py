@@ -11,7 +11,10 @@ class DistributionInspector:
         self._resolver = resolver
 
     async def inspect(self, name: str, *, credentials: Credentials) -> DistributionInspect:
-        """Fetch an image's descriptor and platforms. Raises NotFound, Unreachable."""
+        """Fetch an image's descriptor and platforms; the tag defaults to `latest`.
+
+        Raises NotFound, Unreachable.
+        """
         reference = parse_reference(name).with_default_tag()
         descriptor, platforms = await self._resolver.fetch_platforms(
             reference, credentials=credentials

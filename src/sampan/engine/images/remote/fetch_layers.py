@@ -95,7 +95,11 @@ class LayerFetcher(StoreUser, kw_only=True):
         publish: Callable[[LayerState], None],
         resources: AsyncExitStack,
     ) -> FetchedLayer:
-        """Download a layer once a slot is free, unless it is stored; publish the progress."""
+        """Download a layer once a slot is free, unless it is stored; publish the progress.
+
+        A stored blob gives a result without `ingested`. Closing `resources` releases the lease and
+        deletes unclaimed files.
+        """
         lease = resources.enter_context(self.leases.hold())
         lease.add_content(layer.digest)
         if repository.download_slots.locked():
@@ -116,7 +120,11 @@ class LayerFetcher(StoreUser, kw_only=True):
         publish: Callable[[LayerState], None],
         lease: Lease,
     ) -> IngestedLayer:
-        """Download and extract a layer; restart once if a resumed download is corrupt."""
+        """Download and extract a layer; restart once if a resumed download is corrupt.
+
+        Raises BlobCorrupt for a wrong digest or size, and StorageFailed for an OSError. If the
+        extraction fails, downloads the blob again to tell BlobCorrupt from BadLayer.
+        """
         is_resumed = False
 
         async def ingest() -> IngestedLayer:

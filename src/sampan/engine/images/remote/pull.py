@@ -94,9 +94,9 @@ class Puller(StoreUser, kw_only=True):
     ) -> AsyncIterator[Progress]:
         """Pull an image, or all tags if none is named, yielding progress; closing stops it.
 
-        With `verify_source`, local layers count only if the registry has them too
-        (source_verification.py).
-        Publishes a "pull" event. Raises InvalidReference, NotFound, Unreachable, ErrorResponse.
+        `tag` may be a digest. With `verify_source`, local layers count only if the registry has
+        them too (source_verification.py). Publishes a "pull" event. Raises InvalidReference and
+        Denied (`scratch`) at once; the iterator raises NotFound, Unreachable, ErrorResponse.
         """
         reference = _parse_pull_name(name, tag)
         return self.pull_reference(
@@ -150,7 +150,11 @@ class Puller(StoreUser, kw_only=True):
         verify_source: bool,
         report: ProgressReporter,
     ) -> ImagePullResult:
-        """Pull one tag or digest, moving on to the next endpoint when a mirror fails."""
+        """Pull one tag or digest, moving on to the next endpoint when a mirror fails.
+
+        Reports the "Pulling from" heading once, and the digest at the end. The error for a missing
+        `latest` gets a hint with other tags.
+        """
         failed: list[str] = []  # mirrors
         # Swarm nodes do not support HEAD requests.
         stored = self._find_manifest if resolver is self.resolver else None
@@ -183,7 +187,10 @@ class Puller(StoreUser, kw_only=True):
                 failed.append(resolved.repository.endpoint.base)
 
     async def _suggest_tags(self, reference: Reference, credentials: Credentials) -> str:
-        """Return a hint with some tags of a repository, or an empty string if none are known."""
+        """Return a hint with the repository's last five tags, without signatures and attestations.
+
+        Return "" if it has `latest` or no tags, or if listing them fails or times out.
+        """
         try:
             async with asyncio.timeout(_TAG_LIST_TIMEOUT_S):
                 all_tags = await self.resolver.list_tags(reference, credentials=credentials)
@@ -198,7 +205,7 @@ class Puller(StoreUser, kw_only=True):
         return f"the repository has no latest tag; specify one of its tags: {examples}{more}"
 
     async def _find_manifest(self, digest: Digest) -> ManifestBlob | None:
-        """Return a manifest or index from the store; None if it isn't stored locally."""
+        """Return a manifest or index from the store; None if it is missing or oversized."""
 
         def read() -> ManifestBlob | None:
             is_small = self.content.size(digest) <= MAX_MANIFEST_BYTES
@@ -235,7 +242,10 @@ class Puller(StoreUser, kw_only=True):
     def _store_names(
         self, resolved: ResolvedManifest, image: Image, lease: Lease
     ) -> ImagePullResult:
-        """Store the registry's manifest and index, and give the image its names."""
+        """Store the registry's manifest and index, and give the image its names. Blocks.
+
+        The image gets the repository digest, and the tag unless it was pulled by digest.
+        """
         reference = resolved.reference
         root_digest = resolved.top.descriptor.digest
         for blob in (resolved.manifest_blob, resolved.top):
@@ -258,7 +268,10 @@ class Puller(StoreUser, kw_only=True):
     async def _ensure_image(
         self, resolved: ResolvedManifest, report: ProgressReporter, stack: AsyncExitStack
     ) -> Image:
-        """Return the image, fetching it if missing; `stack` holds the download's lease."""
+        """Return the image, fetching it if missing or joining a concurrent pull's fetch.
+
+        `stack` holds the download's lease.
+        """
         try:
             return await self.workers.run(self.images.get, resolved.manifest.config.digest)
         except NoSuchImage:
@@ -276,6 +289,10 @@ class Puller(StoreUser, kw_only=True):
     async def _fetch_image(
         self, resolved: ResolvedManifest, report: ProgressReporter, lease: Lease
     ) -> Image:
+        """Fetch and check the config, then download the layers and store the unnamed image.
+
+        Raises the errors of `_check_config`, and StorageFailed for a disk or database error.
+        """
         config = await fetch_small_blob(resolved.repository, resolved.manifest.config)
         spec = image_config.decode(config)
         _check_config(spec, resolved.manifest.layers)
@@ -292,7 +309,10 @@ class Puller(StoreUser, kw_only=True):
         report: ProgressReporter,
         lease: Lease,
     ) -> Image:
-        """Download and unpack the missing layers, then add the image to the store."""
+        """Download and unpack the missing layers, then add the image to the store.
+
+        Reports "Pull complete" for each downloaded layer. Uncommitted stages are deleted.
+        """
         remote_layers = resolved.manifest.layers
         diff_ids = spec.rootfs.diff_ids
         local_blobs = await self.workers.run(
@@ -346,7 +366,10 @@ class Puller(StoreUser, kw_only=True):
         report: ProgressReporter,
         stack: AsyncExitStack,
     ) -> list[FetchedLayer | None]:
-        """Download the missing layers concurrently; the result has None for local layers."""
+        """Download the missing layers concurrently; the result has None for local layers.
+
+        First reports "Already exists" or "Pulling fs layer" for every layer.
+        """
         layers = resolved.manifest.layers
         for layer, local in zip(layers, local_blobs, strict=True):
             report(
@@ -368,7 +391,10 @@ class Puller(StoreUser, kw_only=True):
 
 
 def _make_watcher(layer: Descriptor, report: ProgressReporter) -> Callable[[LayerState], None]:
-    """Return a callback that shows a layer's states in its progress row."""
+    """Return a callback that shows a layer's states in its progress row.
+
+    Download bars are rate-limited, and completion is followed by a full "Extracting" bar.
+    """
     bars = ProgressThrottle(report)
     row = shorten_id(layer.digest)
 

@@ -53,7 +53,11 @@ class NoSuchTag(NotFound):
 def suggest_push_fix(
     error: ErrorResponse | NoBasicCredentials, reference: Reference, credentials: Credentials
 ) -> str:
-    """Return a hint for a push that the registry has refused, or an empty string."""
+    """Return a hint for a push that the registry has refused, or an empty string.
+
+    An unexplained 413 suggests raising the proxy's upload limit, and an anonymous 401 or 403
+    suggests logging in.
+    """
     status_code = error.status if isinstance(error, ErrorResponse) else HTTPStatus.UNAUTHORIZED
     is_explained = isinstance(error, ErrorResponse) and bool(error.items)  # by the registry itself
     if status_code == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and not is_explained:
@@ -131,7 +135,10 @@ class Pusher(StoreUser, kw_only=True):
         *,
         record_digest: bool = True,
     ) -> AsyncIterator[Progress]:
-        """Push the images that `find` returns, all to one repository."""
+        """Push the images that `find` returns to one repository, in turn, yielding progress.
+
+        Publishes "push" for each. A refusal gets a hint, and an OSError becomes StorageFailed.
+        """
 
         async def work(report: ProgressReporter) -> None:
             report(make_status(f"The push refers to repository [{reference.name}]"))
@@ -200,7 +207,10 @@ class Pusher(StoreUser, kw_only=True):
     async def _push_published(
         self, pusher: PublishedPusher, named_image: NamedImage, root: Descriptor
     ) -> Descriptor:
-        """Push the index, or the image's own manifest if other parts are missing; return it."""
+        """Push the index, or the image's own manifest if other parts are missing; return it.
+
+        The substitution is reported in an `aux` message. Raises BlobUnavailable.
+        """
         try:
             await pusher.push(root)
         except BlobUnavailable:
@@ -220,7 +230,10 @@ class Pusher(StoreUser, kw_only=True):
     def _list_tags_to_push(
         self, reference: Reference, platform: Platform | None
     ) -> list[tuple[Reference, NamedImage]]:
-        """Return the tags to push, with their images. Raises NothingToPush, NoSuchTag."""
+        """Return the reference's tag, or all of its repository's, sorted, with their images.
+
+        Raises NothingToPush if the repository has no local tag, and NoSuchTag.
+        """
         references = [
             other
             for others in self.images.list_all_tags().values()

@@ -35,7 +35,10 @@ class LayerPusher(StoreUser, kw_only=True):
     report: ProgressReporter
 
     async def push_layers(self, layers: Sequence[LocalLayer]) -> dict[str, Descriptor]:
-        """Push each distinct layer once, concurrently; return the blobs by diff id."""
+        """Push each distinct layer once, concurrently; return the blobs by diff id.
+
+        Each layer's outcome is reported in its progress row.
+        """
         distinct = list({layer.diff_id: layer for layer in layers}.values())
         sent: dict[str, Descriptor] = {}
 
@@ -49,7 +52,7 @@ class LayerPusher(StoreUser, kw_only=True):
         return sent
 
     async def push_config(self, digest: Digest, media_type: str) -> Descriptor:
-        """Send a small blob of the content store, unless the repository has it."""
+        """Send a small stored blob, unless the repository has it; return its descriptor."""
         size = await self.workers.run(self.content.size, digest)
         if not await self.pusher.has_blob(digest):
             await self.pusher.upload(
@@ -69,13 +72,18 @@ class LayerPusher(StoreUser, kw_only=True):
         return lambda sent: bars.show("Pushing", row, sent, total)
 
     async def upload(self, blob: Descriptor, row: str) -> None:
+        """Upload a blob from the content store, with a "Pushing" bar in the progress `row`."""
         source = partial(self.content.open, blob.digest)
         await self.pusher.upload(
             blob.digest, blob.size, source, self.make_progress_callback(row, blob.size)
         )
 
     async def _push_layer(self, layer: LocalLayer, row: str) -> tuple[Descriptor, str]:
-        """Find, mount or upload a layer; return its blob in the registry and the status text."""
+        """Find, mount or upload a layer; return its blob in the registry and the status text.
+
+        Blobs of earlier pushes count too. A foreign layer is skipped, and an uncompressed layer is
+        compressed during the upload.
+        """
         if layer.blob.urls:
             return layer.blob, "Skipped foreign layer"
         compressed = await self.workers.run(describe_compressed, self.content, layer.blob)

@@ -29,7 +29,10 @@ class NewPusher(LayerPusher):
     """Pushes one image that has no published manifest to one name."""
 
     async def run(self, image: Image) -> Descriptor:
-        """Push the image, store its published form, and return the manifest's descriptor."""
+        """Push the image, store its published form, and return the manifest's descriptor.
+
+        The tag defaults to `latest`. Also records the pushed blobs for later pushes.
+        """
         for digest in (image.id, *(layer.digest for layer in image.layers)):
             self.lease.add_content(digest)
         local = [
@@ -71,7 +74,11 @@ class NewPusher(LayerPusher):
     def _make_manifest(
         self, image: Image, config: Descriptor, layers: list[Descriptor]
     ) -> tuple[str, bytes]:
-        """Return media type and bytes of the manifest: the original one if it still fits."""
+        """Return media type and bytes of the manifest: the original one if its blobs are the same.
+
+        A new manifest is OCI, with the original's annotations, if the original or a layer is OCI.
+        Otherwise it is Docker schema 2.
+        """
         original = image.manifest
         parsed = find_manifest(self.content, image)
         if original is not None and parsed is not None and _has_same_blobs(parsed, config, layers):

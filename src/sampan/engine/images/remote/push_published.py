@@ -64,7 +64,10 @@ class BlobOrigins(Struct, frozen=True):
         raise BlobUnavailable(entry.digest)
 
     async def get_blob_source(self, digest: Digest) -> Repository:
-        """Return a repository that has the blob. Raises BlobUnavailable."""
+        """Return a repository that has the blob, trying the target's registry first.
+
+        Other registries are accessed anonymously. Raises BlobUnavailable.
+        """
         others = [origin for origin in self.known if origin.domain != self.target.domain]
         for origins, credentials in ((self._same_registry, self.credentials), (others, ANONYMOUS)):
             async for repository in self._open(origins, credentials):
@@ -94,7 +97,10 @@ class PublishedPusher(LayerPusher, kw_only=True):
         await self._send(root, self.reference.tag or root.digest)
 
     async def _send(self, entry: Descriptor, target: str) -> None:
-        """Push a manifest or index, after all it refers to, as the tag or digest `target`."""
+        """Push a manifest or index, after all it refers to, as the tag or digest `target`.
+
+        Manifests of an index that the repository already has are skipped.
+        """
         data = await self._read_document(entry)
         document = parse_manifest(data, entry.mediaType, skip_unsupported=True)
         if isinstance(document, Index):
@@ -106,7 +112,10 @@ class PublishedPusher(LayerPusher, kw_only=True):
         await self.pusher.put_manifest(target, data, entry.mediaType)
 
     async def _read_document(self, entry: Descriptor) -> bytes:
-        """Read a manifest from the content store, or else from a repository that had it."""
+        """Lease and read a manifest from the content store, or else from a repository that had it.
+
+        Raises BlobUnavailable.
+        """
         self.lease.add_content(entry.digest)
         try:
             return await self.workers.run(self.content.read, entry.digest)
@@ -135,7 +144,10 @@ class PublishedPusher(LayerPusher, kw_only=True):
             await self.workers.run(self.pushed.record, pairs, self.reference.name)
 
     def _map_local_layers(self, document: Manifest) -> dict[Digest, LocalLayer]:
-        """Map a manifest's layer digests to the local layers; empty if the image isn't local."""
+        """Map a manifest's layer digests to the local layers; empty if the image isn't local.
+
+        Also leases the config and the layers' blobs.
+        """
         try:
             image = self.images.get(document.config.digest)
         except NoSuchImage:
@@ -146,7 +158,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
         return {layer.digest: LocalLayer(diff_id, blob) for layer, diff_id, blob in local}
 
     async def _ensure_layer(self, layer: Descriptor, local: LocalLayer | None) -> str:
-        """Supply a layer unless the repository has it; return the progress text."""
+        """Supply a layer unless it is foreign or in the repository; return the progress text."""
         if layer.urls:
             return "Skipped foreign layer"
         if await self.pusher.has_blob(layer.digest):
@@ -154,7 +166,11 @@ class PublishedPusher(LayerPusher, kw_only=True):
         return await self._supply_blob(layer, local)
 
     async def _supply_blob(self, blob: Descriptor, local: LocalLayer | None) -> str:
-        """Mount, upload or relay a missing blob; return the status text. Raises BlobUnavailable."""
+        """Mount, upload or relay a missing blob; return the status text.
+
+        If the blob isn't stored, `local` is compressed again, and the blob is relayed if the digest
+        differs. Raises BlobUnavailable, also for such a blob without `local`.
+        """
         for source in await self.workers.run(lambda: list(self._list_mount_sources(blob, local))):
             if await self.pusher.mount(blob.digest, source):
                 return f"Mounted from {source}"

@@ -40,7 +40,7 @@ class PushedBlobs:
         self._documents = documents
 
     def list_known(self, diff_id: Digest) -> list[KnownBlob]:
-        """Return the blobs as which a layer was pushed, newest first."""
+        """Return the blobs as which a layer was pushed, newest first; [] if unknown or damaged."""
         try:
             return msgspec.json.decode(self._documents.get(diff_id), type=list[KnownBlob])
         except (NotFound, msgspec.MsgspecError):

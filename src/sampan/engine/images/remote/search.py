@@ -41,7 +41,11 @@ class ImageSearch:
         filters: Filters | None = None,
         credentials: Credentials,
     ) -> list[SearchResult]:
-        """Search a registry. Raises InvalidArgument, SearchUnsupported, Unreachable."""
+        """Search the registry that the term names, by default Docker Hub.
+
+        `limit` is 1 to 100, or 0 for 25, and applies before the filters. Unreachable endpoints fall
+        back to the next. Raises InvalidArgument, SearchUnsupported, Unreachable.
+        """
         filters = filters or Filters()
         filters.check_keys(FILTERS)
         min_stars = max(map(_parse_stars, filters.get("stars")), default=0)
@@ -67,16 +71,22 @@ class ImageSearch:
         raise failure or Internal("no index to search in")
 
     def _list_endpoints(self, domain: str) -> list[RegistryEndpoint]:
+        """Return Docker Hub's index, or else the registry's endpoints without mirrors."""
         if self._is_docker_hub(domain):
             base = HUB_INDEX.removesuffix("/v1/")
             return [RegistryEndpoint(base, base.removeprefix("https://"))]
         return list_endpoints(self._registries.settings, domain, pull=False)
 
     def _is_docker_hub(self, domain: str) -> bool:
+        """Return whether the domain is Docker Hub's, and no default registry replaces it."""
         return domain == HUB_DOMAIN and not self._registries.settings.default
 
     async def _fetch_results(self, domain: str, url: str, credentials: Credentials) -> bytes:
-        """Fetch a search result; send a password only where the transport allows it."""
+        """Fetch a search response's body, with the registry token or else the password.
+
+        A password is sent only where the transport allows it, and never to Docker Hub. Raises
+        SearchUnsupported for a 404, and the registry's error for any other status but 200.
+        """
         headers = {"X-Docker-Token": "true"}
         transport = self._registries.transport
         if credentials.registry_token:
@@ -96,7 +106,10 @@ class ImageSearch:
 
 
 def _split_term(term: str) -> tuple[str, str]:
-    """Split a search term into the registry and the words to search for."""
+    """Split a search term into the registry and the words to search for.
+
+    Without a registry, it is Docker Hub, and `library/` is dropped. Raises InvalidArgument for "".
+    """
     first, slash, rest = term.partition("/")
     if slash and ("." in first or ":" in first or first == "localhost"):
         return first, rest
@@ -115,6 +128,7 @@ def _parse_results(body: bytes, domain: str) -> list[SearchResult]:
 
 
 def _matches_filters(result: SearchResult, filters: Filters, min_stars: int) -> bool:
+    """Return whether a result has `min_stars`, and passes `is-official` and `is-automated`."""
     if "is-official" in filters and result.is_official != filters.get_boolean("is-official"):
         return False
     if "is-automated" in filters and result.is_automated != filters.get_boolean("is-automated"):
@@ -123,6 +137,7 @@ def _matches_filters(result: SearchResult, filters: Filters, min_stars: int) -> 
 
 
 def _parse_stars(text: str) -> int:
+    """Parse the value of a `stars` filter. Raises InvalidFilter unless it is all digits."""
     if not text.isdecimal():
         raise InvalidFilter("stars", text)
     return int(text)
