@@ -124,7 +124,8 @@ class PlannedDump(msgspec.Struct, frozen=True):
 def plan_ephemeral_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
     """Return by name the dumps of tasks and `--rm` containers, whose definitions aren't saved.
 
-    A task's dump is named SERVICE.SLOT, so that it keeps its name when the task is replaced.
+    Skips containers that aren't running, have no dump label or opt out of backups. A task's dump is
+    named SERVICE.SLOT, so that it keeps its name when the task is replaced.
     """
     dumps = {}
     for user in users:
@@ -149,7 +150,11 @@ def find_service_dump(names: Collection[str], service: str) -> str | None:
 
 
 def render_command(label: str) -> str:
-    """Return the shell command for a label: a preset, `sqlite:FILE`, or a custom command."""
+    """Return the shell command for a label: a preset, `sqlite:FILE`, or a custom command.
+
+    A custom pipeline runs with `pipefail`. A custom command with `&` fails if its background
+    process can still write to the dump.
+    """
     if label.startswith("sqlite:"):
         return _SQLITE.format(shlex.quote(label.removeprefix("sqlite:")))
     if label in PRESETS:

@@ -62,8 +62,9 @@ def plan_index(
 ) -> BackupIndex:
     """Scan the sources and return an index with a backup's trees and groups, but no snapshots.
 
-    Skips the sources that are left out or can't be saved. Sets `source.lack` on those that are too
-    large.
+    The index also gets aliases, parent directories, swarm services, server settings and a group for
+    the engine's files. Skips the sources that are left out or can't be saved. Sets `source.lack` on
+    those that are too large.
     """
     index = BackupIndex(version=FORMAT_VERSION, groups=[])
     trees = []
@@ -99,7 +100,11 @@ def _list_swarm_services(trees: list[SavedTree], engine: EngineData) -> list[str
 def warn_about_omissions(
     client: Client, engine: EngineData, sources: list[DataSource], trees: list[SavedTree]
 ) -> None:
-    """Warn about omissions that may surprise the user but don't make the backup incomplete."""
+    """Warn about omissions that may surprise the user but don't make the backup incomplete.
+
+    These are ignored dump labels, unsaved swarm data, Compose files on other machines and exclude
+    patterns in labels.
+    """
     warnings = explain_ignored_dumps(engine) + list_swarm_omissions(client, trees)
     for source in sources:
         if source.left_out == REASON_REMOTE_COMPOSE_FILE:
@@ -121,7 +126,11 @@ def _rank_name(name: str) -> tuple[bool, bool, str]:
 
 
 def _merge_groups(index: BackupIndex, engine: EngineData) -> list[SavedGroup]:
-    """Group each tree with the projects or containers that write to it, or with one reader."""
+    """Group each tree with the projects or containers that write to it, or with one reader.
+
+    Owners that write to the same tree share a group, and a project's volume joins its project.
+    Every container becomes a member of a group, even of one without trees.
+    """
     merged_into: dict[str, str] = {}  # union-find: group name -> the group it was merged into
 
     def find(name: str) -> str:

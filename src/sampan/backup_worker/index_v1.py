@@ -15,8 +15,9 @@ from sampan.wire.volumes import VolumeView
 def convert_objects(session: BackupSession, index: BackupIndex, *, containers: bool) -> None:
     """Fill in the definitions of a version 1 index, in place.
 
-    With `containers`, also convert the containers, which loads their missing images. A container
-    that fails is recorded as a session problem. Does nothing for later versions.
+    With `containers`, also convert the containers, except runs of jobs: load their missing images,
+    and add them to their group's members and its trees' users. A container that fails is recorded
+    as a session problem. Does nothing for later versions.
     """
     if index.version > 1:
         return

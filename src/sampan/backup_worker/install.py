@@ -51,6 +51,7 @@ def list_internal_entries(directory: Path) -> list[str]:
 
 
 def is_empty_directory(directory: Path) -> bool:
+    """Return whether the path is a directory without entries; false for a symlink."""
     return not directory.is_symlink() and directory.is_dir() and not any(directory.iterdir())
 
 
@@ -61,8 +62,9 @@ def make_overwrite_error(name: str) -> Conflict:
 def install_tree(work_dir: Path, source: Path, target: Path, *, replace: bool) -> Path | None:
     """Move `source` to `target`; return where the replaced content is kept, if any.
 
-    The target's parent must exist. Raises Conflict if the target exists and `replace` is false, or
-    if a mount prevents the replacement.
+    The target's parent must exist. If the target is a mount point, its entries are replaced
+    instead. An empty directory that is replaced isn't kept. Raises Conflict if the target exists
+    and `replace` is false, or if a mount prevents the replacement.
     """
     mounts = [] if target.is_symlink() else list_mounts_below(target)
     is_mount_point = mounts == [str(target)] and target.is_dir() and source.is_dir()
@@ -139,7 +141,8 @@ def _prepare_replaced_path(work_dir: Path) -> Path:
 def _replace_mount_content(source: Path, target: Path, pinned: Path) -> Path | None:
     """Replace a mount point's entries and attributes, since it can't be renamed.
 
-    Returns where the previous entries are kept, or None if there were none.
+    Internal entries such as `lost+found` remain, and `UNFINISHED_MARKER` exists during the move.
+    Returns where in the mount the previous entries are kept, or None if there were none.
     """
     internal = list_internal_entries(pinned)
     source_stat = source.stat()
@@ -192,7 +195,11 @@ def preserve_excluded(tree: SavedTree, replaced: Path, target: Path, suffix: str
 
 
 def _move_entry(replaced: Path, target: Path, parts: Sequence[str]) -> None:
-    """Move an entry to the same path in `target`, recreating missing parent directories."""
+    """Move an entry to the same path in `target`, recreating missing parent directories.
+
+    Never overwrites an entry. Raises FileNotFoundError if the entry is missing, and
+    NotADirectoryError if a parent is a symlink.
+    """
     replaced.joinpath(*parts).lstat()
     for depth, name in enumerate(parts):
         with (

@@ -68,8 +68,9 @@ class BackupJob:
         self._problems: dict[str, str] = {}
 
     def run(self, kind: str) -> JobOutcome:
-        """Run the method `_KIND_PATTERN`; report SampanError and OSError in the returned outcome.
+        """Run the method `_<kind>`; report SampanError and OSError in the returned outcome.
 
+        The outcome's error also lists the recorded problems, and InvalidArgument sets `is_refusal`.
         Jobs that run exclusively clean up the work directory before and afterwards.
         """
         failures = []
@@ -101,6 +102,7 @@ class BackupJob:
         )
 
     def _list_included(self) -> list[str]:
+        """Return the `--include` values of this request, without the stored ones."""
         return msgspec.convert(self._request.settings, BackupSettings).include
 
     def _open_session(self, settings: BackupSettings | None = None) -> BackupSession:
@@ -117,7 +119,10 @@ class BackupJob:
         return BackupSession(self._client, restic, settings, self._work_dir, steps, self._problems)
 
     def _open_backup(self, *, announce: bool = False) -> tuple[BackupSession, BackupIndex]:
-        """Select the requested backup, record its ID in the outcome, and read its index."""
+        """Select the requested backup, record its ID in the outcome, and read its index.
+
+        With `announce`, also send "Restoring from backup ..." to the client.
+        """
         session = self._open_session()
         backup = session.choose_backup(self._request.backup, self._request.until_s)
         self._outcome = JobOutcome(backup=backup.short_id)
@@ -134,10 +139,10 @@ class BackupJob:
         """Do nothing: `run` cleans before and after every job."""
 
     def _save(self) -> None:
-        """Store the settings and make a backup.
+        """Store the settings, make a backup and set the outcome.
 
         Generates and prints a key if there is none. Creates the repository only if the request
-        names it.
+        names it. A new repository or key is stored only after restic has connected with it.
         """
         settings = self._read_settings()
         new_key_file = self._directory / "new-key"
@@ -192,7 +197,8 @@ class BackupJob:
         """Restore the requested target, swarm or project, or else the whole engine.
 
         A resumed restore uses the same backup. A whole-engine restore also stores the backup's
-        settings if this engine has none.
+        settings if this engine has none. After a project or engine restore, says how to enable
+        backups if this engine has no repository.
         """
         if planned := read_restores(self._directory)[-1].backup:  # `latest` may have changed since
             self._request = replace(self._request, backup=planned)
@@ -226,7 +232,10 @@ class BackupJob:
             send(text=f"This engine makes no backups yet. To resume them, run `{command}`")
 
     def _test(self) -> None:
-        """Run a restore test of the requested backup, and record the results in the outcome."""
+        """Run a restore test of the requested backup, and record the results in the outcome.
+
+        If there were no problems, tells the client that the backup passed.
+        """
         session, index = self._open_backup()
         convert_objects(session, index, containers=True)
         test = RestoreTest(session, index)
@@ -243,7 +252,10 @@ class BackupJob:
             send(text=f"Backup {self._outcome.backup} passed the test{suffix}")
 
     def _dump(self) -> None:
-        """Stream a saved database dump to the client. Raises NotFound."""
+        """Stream a saved database dump to the client.
+
+        The request's target names a dump, a container or a swarm service. Raises NotFound.
+        """
         session, index = self._open_backup()
         name = self._request.target
         if name not in index.dumps and (container := find_container(index, name)):

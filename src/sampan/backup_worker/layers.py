@@ -41,6 +41,7 @@ def restore_trees(
 
 
 def _locate_changed(changes: SavedChanges, tree: SavedTree) -> str:
+    """Return the path of the tree's changed files in the second snapshot."""
     return f"{changes.stored}/{CHANGED_FILES}{tree.stored.removeprefix(changes.root)}"
 
 
@@ -53,6 +54,7 @@ def _is_directory(path: Path) -> bool:
 
 
 def _remove(path: Path) -> None:
+    """Remove a file, symlink or directory tree, if it exists."""
     if _is_directory(path):
         remove_tree(path)
     else:
@@ -74,7 +76,10 @@ def _remove_deleted(root: Path, listings: DirectoryListings) -> None:
 
 
 def _move_changed(changed: Path, root: Path) -> None:
-    """Move the changed entries over those of the first pass."""
+    """Move the changed entries over those of the first pass, if `changed` exists.
+
+    Directories are merged, and get the attributes of the changed directory.
+    """
     if not os.path.lexists(changed):
         return
     root.parent.mkdir(0o700, parents=True, exist_ok=True)
@@ -95,7 +100,8 @@ def _move_changed(changed: Path, root: Path) -> None:
 def list_files(restic: Restic, tree: SavedTree, *, is_recursive: bool = False) -> list[ResticFile]:
     """List a tree's root and its entries, with the root's path stripped from their paths.
 
-    Returns an empty list if the backup doesn't contain the tree.
+    The list is sorted and includes the changes in a second snapshot. It is empty if the backup
+    doesn't contain the tree.
     """
     first, _, second = tree.snapshot.partition("+")
     files = {}
@@ -116,7 +122,10 @@ def list_files(restic: Restic, tree: SavedTree, *, is_recursive: bool = False) -
 
 
 def _existed_at_pause(file: ResticFile, changes: SavedChanges, listings: DirectoryListings) -> bool:
-    """Return whether an entry of the first pass still existed at the time of the pause."""
+    """Return whether an entry of the first pass still existed at the time of the pause.
+
+    A name that isn't valid UTF-8 can't be compared, and is assumed to have existed.
+    """
     suffix = file.path.removeprefix(changes.root)
     dir_marker = "/" if file.type == "dir" else ""
     while suffix:

@@ -13,7 +13,10 @@ _ROWS_PER_MESSAGE = 1000  # in one message
 
 
 def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
-    """Send the backups, newest first, with the next scheduled time and the last failure."""
+    """Send the backups, newest first, with the next scheduled time and the last failure.
+
+    The listing is `{"Backups": rows, "Next": Unix seconds, "Failure": text}`.
+    """
     rows = [
         {
             "ID": backup.short_id,
@@ -31,7 +34,11 @@ def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
 
 
 def send_content(index: BackupIndex) -> None:
-    """Send a backup's volumes, paths and dumps, named as `restore` accepts them."""
+    """Send a backup's volumes, paths and dumps, named as `restore` accepts them.
+
+    Each row has `Name`, `Size` (None if unknown) and `Users`; volumes and paths also have
+    `Projects`.
+    """
     projects = {
         container.Name: (container.Request.Labels or {}).get(PROJECT, "")
         for container in index.definitions.Containers
@@ -53,7 +60,11 @@ def send_content(index: BackupIndex) -> None:
 
 
 def send_files(restic: Restic, index: BackupIndex, target: str, *, is_recursive: bool) -> None:
-    """Send the entries of a directory in the backup, or the entry of a file. Raises NotFound."""
+    """Send the entries of a directory in the backup, or the entry of a file.
+
+    Rows have `Name` (ending in "/" for a directory), `Size` and `Changed`, and are sent in batches.
+    Raises NotFound.
+    """
     tree = find_target(restic, index, target).narrow()
     files = list_files(restic, tree, is_recursive=is_recursive)
     if not files:

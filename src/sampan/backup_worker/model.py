@@ -72,6 +72,7 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
 
     @property
     def title(self) -> str:
+        """The name for messages: `volume NAME`, or the path."""
         return f"volume {self.volume}" if self.volume else self.path
 
     def list_excluded(self, root: object) -> list[str]:
@@ -91,7 +92,10 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
         return not is_matched(path.removeprefix(self.path), self.patterns)
 
     def narrow(self, part: "SavedTree") -> "SavedTree":
-        """Point `part` at this tree's snapshot so that it can be restored alone; return `part`."""
+        """Point `part` at this tree's snapshot so that it can be restored alone; return `part`.
+
+        The part also inherits this tree's `flaw`, and its `disk` unless the part has one.
+        """
         suffix = part.path.removeprefix(self.path)
         part.stored = self.stored + suffix
         part.snapshot = self.snapshot

@@ -39,7 +39,7 @@ class StepCounter:
         send(text=f"[{self._current_step}/{max(self.total, self._current_step)}] {text}")
 
     def report_progress(self, done_bytes: int, total_bytes: int = 0) -> None:
-        """Report progress if enabled, at most once a second."""
+        """Send "DONE of TOTAL", or only "DONE", as progress if enabled; at most once a second."""
         if self._shows_bytes and time.monotonic() > self._last_report_s + _PROGRESS_INTERVAL_S:
             self._last_report_s = time.monotonic()
             suffix = f" of {format_human_size(max(total_bytes, done_bytes))}" if total_bytes else ""

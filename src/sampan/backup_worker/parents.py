@@ -47,7 +47,10 @@ def pin_directory(path: Path, *, below: Path = Path("/")) -> Iterator[Path]:
 
 
 def resolve_saved_path(name: str) -> Path:
-    """Resolve a saved path on this host. Raises UnsafeSymlink."""
+    """Resolve a saved path on this host.
+
+    Raises UnsafeSymlink for any symlink that isn't directly in `/`.
+    """
 
     def read_link(parts: list[str]) -> str | None:
         path = Path("/", *parts)

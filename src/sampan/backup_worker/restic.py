@@ -79,6 +79,7 @@ class ResticSnapshot(Struct, dict=True):
 
     @property
     def problem_count(self) -> int:
+        """The number of problems at backup time, plus the lost and changed parts."""
         return int(self.tag_values["problems"]) + len(self.lost_parts) + len(self.changed_parts)
 
     def record_damaged_parts(self, trees: Mapping[str, str]) -> None:
@@ -168,10 +169,10 @@ class Restic:
         on_read_error: Callable[[_JsonLine], None] = lambda _: None,
         stall_timeout_s: float | None = None,
     ) -> Generator[bytes, None, None]:
-        """Run restic with `stdin_chunks` as stdin, and yield its output.
+        """Run restic with `stdin_chunks` as stdin, yield its output, and log the call.
 
-        Closing the generator kills restic. Raises ResticFailed, or Unavailable after
-        `stall_timeout_s` without progress.
+        Closing the generator kills restic. Raises ResticFailed, except for an incomplete `backup`,
+        or Unavailable after `stall_timeout_s` without progress.
         """
         self._stderr_lines = deque(maxlen=20)
         started_s = time.monotonic()
@@ -222,7 +223,10 @@ class Restic:
         return b"".join(self._stream(args, check_abort=check_abort))
 
     def _run_with_timeout(self, *args: str) -> bytes:
-        """Run a command that may be the first to reach the repository, with a time limit."""
+        """Run a command that may be the first to reach the repository, and return its output.
+
+        Raises Unavailable after `_CONNECT_TIMEOUT_S`, and ResticFailed.
+        """
         deadline = time.monotonic() + _CONNECT_TIMEOUT_S
 
         def check_abort() -> None:
@@ -257,7 +261,10 @@ class Restic:
             self.run("unlock")
 
     def list_snapshots(self) -> list[ResticSnapshot]:
-        """Return all snapshots, oldest first, and cache their current IDs for later calls."""
+        """Return all snapshots, oldest first, and cache their current IDs for later calls.
+
+        Sets each snapshot's original `short_id` and its damaged parts. Raises Unavailable.
+        """
         output = self._run_with_timeout("snapshots", "--json", "--no-lock")
         snapshots = msgspec.json.decode(output, type=list[ResticSnapshot] | None) or []
         ids = {snapshot.short_id: snapshot.id for snapshot in snapshots}
@@ -359,6 +366,7 @@ class Restic:
         return result
 
     def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
+        """Yield the content of a file in a snapshot; `name` has no leading slash."""
         return self._stream(["dump", "--no-lock", self._resolve_id(snapshot), f"/{name}"])
 
     def list_files(
@@ -373,7 +381,7 @@ class Restic:
     def restore(
         self, snapshot: str, paths: Sequence[str], target: Path, check_abort: AbortCheck
     ) -> None:
-        """Restore the paths, each below `target` with its whole path."""
+        """Restore the paths, each below `target` with its whole path; sparsely if possible."""
         args = [f"--target={target}", *(f"--include={escape_path(path)}" for path in paths)]
         sparse = ["--sparse"] if self.supports_sparse else []
         current_id = self._resolve_id(snapshot)
@@ -405,6 +413,7 @@ def _read_stderr(fd: int, lines: deque[str], on_read_error: Callable[[_JsonLine]
 
 
 def _decode_line(line: bytes) -> _JsonLine:
+    """Decode a line of restic's JSON output; return an empty record for plain text."""
     try:
         return msgspec.json.decode(line, type=_JsonLine)
     except (msgspec.DecodeError, UnicodeError):  # plain text
@@ -412,6 +421,7 @@ def _decode_line(line: bytes) -> _JsonLine:
 
 
 def _explain_error(line: _JsonLine) -> str:
+    """Return the cause of a file error without its path, such as "permission denied"."""
     cause = line.error if isinstance(line.error, _ErrorCause) else _ErrorCause(Err=line.error or 0)
     if isinstance(cause.Err, int) and cause.Err:
         return os.strerror(cause.Err).lower()

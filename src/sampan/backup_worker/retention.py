@@ -77,6 +77,7 @@ def list_expired(
 
 
 def _get_bucket_key(backup: ResticSnapshot, period: str) -> object:
+    """Return the key of the backup's hour, day, ISO week, month or year; its ID for `last`."""
     if period == "weekly":
         return date.fromisoformat(backup.time[:10]).isocalendar()[:2]
     return backup.id if period == "last" else backup.time[: _PERIOD_PREFIX_LENGTHS[period]]

@@ -34,6 +34,7 @@ class TreeScan(Struct):
     failure: str = ""
 
     def copy_to(self, tree: SavedTree) -> None:
+        """Set the tree's counts, signature and `has_data` from this scan."""
         tree.entries = self.entries
         tree.size_bytes = self.size_bytes
         tree.disk_bytes = self.disk_bytes
@@ -47,6 +48,7 @@ def compute_signature(file_stat: os.stat_result) -> int:
 
 
 def explain_unread(path: str, root: str, reason: str) -> str:
+    """Return "NAME wasn't read: REASON", with the last 200 characters of the path below `root`."""
     name = os.fsencode(path.removeprefix(root)[-200:]).decode(errors="backslashreplace")
     return f"{name or '/'} wasn't read: {reason}"
 
@@ -60,7 +62,8 @@ def scan_tree(
 ) -> TreeScan:
     """Scan a tree without the `excluded` paths; stop once it exceeds `max_bytes`, if given.
 
-    Read errors are reported in the result, not raised.
+    Doesn't follow symlinks. Read errors are reported in the result, not raised; a tree with an
+    unreadable entry counts as having data.
     """
     scan = TreeScan()
     seen_inodes = set()

@@ -27,7 +27,11 @@ SWARM_COPY = "backup/swarm/"
 
 
 def plan_engine_files(engine: EngineData, on_entry: EntryCallback | None = None) -> list[SavedTree]:
-    """Return the engine's own files that exist, as measured trees."""
+    """Return the engine's own files that exist, as measured trees.
+
+    These include daemon.json and, if there is a swarm snapshot, the newest one with the swarm's
+    keyring and state.
+    """
     paths = {name: f"{engine.data_root}/{name}" for name in ENGINE_FILES}
     if engine.server.config_file:
         paths[CONFIG_COPY] = engine.server.config_file
@@ -55,7 +59,7 @@ def renew_swarm_snapshot(client: Client) -> None:
 
 
 def list_task_images(client: Client) -> dict[str, str]:
-    """Return the names, by ID, of the images that this node's tasks run."""
+    """Return the names, by ID, of the images of this node's running tasks, unless they opt out."""
     tasks = client.get("/containers/json", encode_filters({"label": [TASK_LABEL]}))
     saved = [task for task in tasks if read_labels(task["Labels"]).get(BACKUP) != "false"]
     return {task["ImageID"]: task["Image"] for task in saved}
@@ -92,7 +96,10 @@ def list_swarm_omissions(client: Client, trees: list[SavedTree]) -> list[str]:
 
 
 def check_security_settings(index: BackupIndex, engine: EngineData) -> None:
-    """Raise Conflict if a security setting of the saved engine is missing or weaker here."""
+    """Raise Conflict if a security setting of the saved engine is missing or weaker here.
+
+    Only the values of `ip` are compared; a change that isn't weaker is reported to the client.
+    """
     saved = index.server.guards
     current = set(engine.server.guards)
     if current & {"publish-mode", "iptables"}:  # with either, all ports obey the host's firewall
@@ -138,7 +145,10 @@ def _render_setting(key: str, value: str) -> str:
 
 
 def adopt_site_files(index: BackupIndex, directory: str) -> None:
-    """Copy restored domain files into this engine's domains directory, unless they exist."""
+    """Copy restored domain files into this engine's domains directory, unless they exist.
+
+    Creates the directory if needed, and reports each copy to the client.
+    """
     for name in index.server.site_files:
         restored = Path(index.server.domains_folder, name)
         target = Path(directory, name)
@@ -153,7 +163,10 @@ def adopt_site_files(index: BackupIndex, directory: str) -> None:
 def find_missing_site_file(
     index: BackupIndex, container: ContainerDefinition, directory: str
 ) -> str:
-    """Return a file that the container's site had at backup time and is missing here, or ""."""
+    """Return the path of a saved `.caddy` file of the container's site that is missing here, or "".
+
+    Names are compared case-insensitively.
+    """
     labels = read_labels(container.Request.Labels)
     for name in index.server.site_files:
         is_site_config = name.lower().endswith(".caddy") and is_site_file(name, labels)

@@ -35,6 +35,7 @@ class InspectedImage(codec.Wire, frozen=True, kw_only=True):
 
 
 def format_error(error: SampanError | OSError) -> str:
+    """Return the error's message for the user, without its hint."""
     if isinstance(error, OSError):
         return SystemFailed(error).message
     return error.detail if isinstance(error, EngineError) else error.message
@@ -45,6 +46,7 @@ def fetch_engine_data(client: Client) -> EngineData:
 
 
 def _is_empty(backup: ResticSnapshot) -> bool:
+    """Return whether the backup has neither volumes nor containers."""
     return backup.tag_values["volumes"] == "0" and backup.tag_values["containers"] == "0"
 
 
@@ -114,6 +116,7 @@ class BackupSession(Struct, frozen=True):
         return read_restores(self.work.parent)
 
     def read_index(self, backup: ResticSnapshot) -> BackupIndex:
+        """Read and decode the backup's index. Raises Unsupported for a newer format."""
         text = b"".join(self.restic.read_file(backup.short_id, INDEX_FILE))
         return decode_index(text, backup.short_id)
 
@@ -145,7 +148,8 @@ class BackupSession(Struct, frozen=True):
     def ensure_image(self, index: BackupIndex, image: str, *, tagged: bool = False) -> None:
         """Load a missing image from the backup; if `tagged`, apply its tags that are unused.
 
-        Raises Internal if the load fails.
+        Tells the client about a load. An image that the backup doesn't have is skipped. Raises
+        Internal if the load fails.
         """
         if image in index.images and not self.find_image(image):
             send(text=f"Loading image {(index.tags.get(image) or [image])[0]}")

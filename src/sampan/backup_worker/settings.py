@@ -17,9 +17,11 @@ from sampan.wire.extensions.labels import normalize_duration
 
 
 def merge_settings(stored: BackupSettings, overrides: Mapping[str, object]) -> BackupSettings:
-    """Return the stored settings with the `overrides` applied. Raises InvalidArgument.
+    """Return the stored settings with the `overrides` applied and durations normalized.
 
     Paths are added to `include` and `exclude`; adding a path to one removes it from the other.
+    Including a volume or a pattern only undoes its exclusion. Raises InvalidArgument for an invalid
+    value, or an included path that is `/`, a kernel file system or below an excluded path.
     """
     try:
         merged = msgspec.convert(asdict(stored) | dict(overrides), BackupSettings)

@@ -20,6 +20,7 @@ _LOG_SUFFIXES = ("-wal", "-journal")
 
 
 def is_database(path: Path) -> bool:
+    """Return whether the path is a regular file, not a symlink, with the SQLite header."""
     if path.is_symlink() or not path.is_file():
         return False
     with path.open("rb") as file:
@@ -43,6 +44,7 @@ def list_unmounted_logs(user: DataUser, index: BackupIndex) -> list[str]:
 
 
 def _get_size_in_container(pid: int, path: str) -> int:
+    """Return the size of a file in the process's root; 0 if it is missing or inaccessible."""
     try:
         fd = open_beneath(Path(f"/proc/{pid}/root"), path, os.O_PATH)
     except (FileNotFoundError, ProcessLookupError, PermissionError):

@@ -81,7 +81,11 @@ def find_top_directory(work_dir: Path, target: Path) -> Path | None:
 
 
 def _choose_stage(work_dir: Path, target: Path, mounted: Collection[str]) -> Path:
-    """Return the staging directory for a target, creating it if necessary."""
+    """Return the staging directory for a target, creating and registering it if necessary.
+
+    Another file system gets one in its top directory, unless that is within `mounted`; all other
+    targets use `work_dir`.
+    """
     top = find_top_directory(work_dir, target)
     if top is None or is_within(str(top), mounted):
         return work_dir
@@ -112,11 +116,16 @@ def remove_stages(work_dir: Path) -> None:
 
 
 def _measure_free_bytes(stage: Path) -> int:
+    """Return the disk's free bytes minus its reserve; the result may be negative."""
     disk = shutil.disk_usage(stage)
     return disk.free - min(_RESERVE_BYTES, disk.total // 20)
 
 
 def _check_space_for_trees(session: BackupSession, stage: Path, trees: list[SavedTree]) -> None:
+    """Raise InsufficientDiskSpace if the trees don't fit into `stage`.
+
+    Holes count if restic can't restore sparse files.
+    """
     needed_bytes = sum(tree.disk_bytes for tree in trees)
     holes_bytes = sum(max(tree.size_bytes - tree.disk_bytes, 0) for tree in trees)
     if holes_bytes and not session.restic.supports_sparse:

@@ -42,7 +42,10 @@ class StaleMount(Struct, frozen=True):
 
 
 def list_stale_mounts(engine: EngineData, within: list[str]) -> list[StaleMount]:
-    """Return the stale mounts whose sources are `within` these resolved paths."""
+    """Return the running containers' stale mounts whose sources are `within` these resolved paths.
+
+    Skips system paths, volumes that mount another disk, and containers that can't be inspected.
+    """
     directories = {volume.Name: find_bound_directory(volume.Options) for volume in engine.volumes}
     stale: list[StaleMount] = []
     for user in engine.users:
@@ -58,7 +61,11 @@ def list_stale_mounts(engine: EngineData, within: list[str]) -> list[StaleMount]
 
 
 def _find_stale_paths(user: DataUser, mount: ResolvedMount, path: str) -> Iterator[StaleMount]:
-    """Yield the paths of a mount at which the container sees other files than the host."""
+    """Yield the paths of a mount at which the container sees other files than the host.
+
+    These are the mount itself, or else non-empty directories in it over which the host has mounted
+    a disk. Yields nothing if the process has changed its root.
+    """
     with ExitStack() as stack:
 
         def pin(fd: int) -> Path:

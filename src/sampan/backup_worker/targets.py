@@ -34,7 +34,8 @@ class SavedTarget(Struct, frozen=True):
 def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
     """Return the target `/PATH`, `VOLUME[:FILE]` or `CONTAINER:PATH`.
 
-    Raises NotFound, or InvalidArgument if the target is ambiguous or contains `..`.
+    For a container path, warns about the mounts below it, which are skipped. Raises NotFound, or
+    InvalidArgument if the target is ambiguous or contains `..`.
     """
     if text.startswith("/"):
         return _find_path(index, text)
@@ -62,9 +63,10 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
 
 
 def find_container(index: BackupIndex, name: str) -> ContainerDefinition | None:
-    """Return the saved container with this name, or the first container of this service.
+    """Return the saved container with this name, or the first container of this service, or None.
 
-    Raises InvalidArgument if several projects have the service.
+    One-off containers don't count for a service. Raises InvalidArgument if several projects have
+    the service.
     """
     containers = {container.Name: container for container in index.definitions.Containers}
     services: dict[tuple[str, str], str] = {}
@@ -164,6 +166,10 @@ def _find_mount(mounts: list[ResolvedMount], file: str) -> ResolvedMount | None:
 def _find_in_mounts(
     index: BackupIndex, mounts: list[ResolvedMount], file: str
 ) -> SavedTarget | None:
+    """Resolve a container path through its innermost mount; None if that mount isn't saved.
+
+    Raises NotFound if the path is excluded.
+    """
     path = "/".join(["", *_split_path(file)])
     mount = _find_mount(mounts, file)
     if mount is None or not mount.Source or not index.find_tree(mount.Source):
@@ -173,6 +179,10 @@ def _find_in_mounts(
 
 
 def _find_path(index: BackupIndex, text: str) -> SavedTarget:
+    """Resolve a host path through the backup's aliases to its tree.
+
+    A path that is exactly a nested tree gives that tree. Raises NotFound.
+    """
     names = [name for name in index.aliases if is_within(text, [name])]
     name = max(names, key=len, default="")
     path = index.resolve(name) + text.removeprefix(name)

@@ -42,7 +42,11 @@ class Cause(Struct, frozen=True):
     certificate: str = ""
 
     def describe(self) -> str:
-        """Return the cause in words, like "ann as root (docker)". May block on a user lookup."""
+        """Return the cause in words, like "ann as root (docker)".
+
+        May block on a user lookup. Without a uid, returns the reason, "certificate NAME at
+        ADDRESS", the address or "a client".
+        """
         if self.uid is None:
             certificate_text = (
                 self.certificate and f"certificate {self.certificate} at {self.address}"
@@ -100,7 +104,10 @@ def _enter_scope(scope: _Scope) -> Iterator[None]:
 
 @lru_cache(32)
 def _lookup_username(uid: int) -> str:
-    """Return a uid's user name, or "uid N". In rootless mode, uid 0 is the daemon's user."""
+    """Return a uid's user name, or "uid N".
+
+    In rootless mode, uid 0 is the daemon's user, and an unmapped uid is "another account".
+    """
     privileges = read_privileges()
     if privileges.ids and privileges.is_rootless:
         if uid == _UNMAPPED_UID:

@@ -23,6 +23,7 @@ _APPARMOR_USERNS_SYSCTL = "kernel.apparmor_restrict_unprivileged_userns"  # Ubun
 
 
 def check_account() -> list[Finding]:
+    """Check subordinate IDs, user namespaces, the TUN device and cgroup delegation."""
     return [
         _check_subordinate_ids(),
         _check_namespaces(),
@@ -32,6 +33,7 @@ def check_account() -> list[Finding]:
 
 
 def _check_subordinate_ids() -> Finding:
+    """Report the account's subordinate UIDs: MISSING if unusable, OPTIONAL for a small range."""
     status = FindingStatus.OK
     remedy = ""
     try:
@@ -51,7 +53,10 @@ def _check_subordinate_ids() -> Finding:
 
 
 def _check_namespaces() -> Finding:
-    """Report restrictions of user namespaces. The probe decides, as a profile may exempt us."""
+    """Report sysctl and AppArmor restrictions of user namespaces, with commands that lift them.
+
+    A restriction is only OPTIONAL: the probe decides, as a profile may exempt this program.
+    """
     fixes = [
         f"echo {name}={enabling} >>/etc/sysctl.d/60-sampan.conf; sysctl --system"
         for name, (disabling, enabling) in _USERNS_SYSCTLS.items()
@@ -72,11 +77,13 @@ def _check_namespaces() -> Finding:
 
 
 def _read_setting(name: str) -> str:
+    """Return the value of a sysctl given by its dotted name; "" if it doesn't exist."""
     path = name.replace(".", "/")
     return read_sysctl(path) if Path("/proc/sys", path).exists() else ""
 
 
 def _check_tun() -> Finding:
+    """Report whether this user can read and write the TUN device; OPTIONAL if not."""
     is_accessible = os.access(TUN, os.R_OK | os.W_OK)
     return Finding(
         name=str(TUN),
@@ -88,7 +95,7 @@ def _check_tun() -> Finding:
 
 
 def check_delegation(layout: CgroupLayout) -> Finding:
-    """Report the controllers that systemd delegates to this account's services."""
+    """Report the controllers that systemd doesn't delegate to this account; OPTIONAL if any."""
     uid = os.geteuid()
     delegated = list[str]()
     group = layout.find_directory(f"user.slice/user-{uid}.slice/user@{uid}.service", "")

@@ -20,10 +20,12 @@ _V1_ONLY_CONTROLLERS = ("devices", "freezer")  # version 2 has these without a c
 
 
 def check_cgroups(layout: CgroupLayout) -> list[Finding]:
+    """Return two findings: the mounted hierarchies, and the controllers for limits."""
     return [_check_hierarchies(layout), _check_limits(layout)]
 
 
 def _check_hierarchies(layout: CgroupLayout) -> Finding:
+    """Report the cgroup version; MISSING if v2 isn't mounted, or v1 has no devices or freezer."""
     mounted = True
     missing = []
     if layout.version is CgroupVersion.V2:
@@ -43,6 +45,7 @@ def _check_hierarchies(layout: CgroupLayout) -> Finding:
 
 
 def _describe_layout(layout: CgroupLayout, missing: list[str]) -> str:
+    """Describe the version, with the `missing` controllers or else those that the engine moves."""
     version = {"v1": "version 1", "v2": "version 2", "hybrid": "versions 1 and 2"}[layout.version]
     moved = layout.list_unified_controllers()
     if missing:
@@ -51,7 +54,7 @@ def _describe_layout(layout: CgroupLayout, missing: list[str]) -> str:
 
 
 def _check_limits(layout: CgroupLayout) -> Finding:
-    """Report which cgroup controllers for resource limits are missing, if any."""
+    """Report the missing cgroup controllers for resource limits; OPTIONAL if there are any."""
     missing = [entry for entry in _CONTROLLERS if not _has_controller(layout, *entry[:2])]
     names = [
         v2_name if layout.version is CgroupVersion.V2 else v1_name

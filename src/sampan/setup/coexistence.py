@@ -23,7 +23,11 @@ _BRIDGES = {"docker0": "dockerd", "podman0": "podman", "cni0": "Kubernetes"}
 
 
 def check_coexistence(address: str, bridge: str) -> list[Finding]:
-    """Check the engine's socket `address`, other engines, and a subnet for `bridge`."""
+    """Check the engine's socket `address`, other engines, and a subnet for `bridge`.
+
+    The first two findings are always OK. As root, also checks whether published ports bypass the
+    firewall.
+    """
     is_running = is_listening(Path(address.removeprefix("unix://")))
     with Netlink() as netlink:
         claimed = netlink.list_routed_subnets()
@@ -55,7 +59,7 @@ def _check_firewall() -> list[Finding]:
 
 
 def is_listening(path: Path) -> bool:
-    """Return whether a server listens at a unix socket."""
+    """Return whether a server listens at a unix socket; also true if access is denied."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(1.0)
         try:

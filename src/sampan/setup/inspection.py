@@ -27,7 +27,11 @@ class EngineLocations:
 
 
 def inspect_host(locations: EngineLocations, package_manager: str) -> list[Finding]:
-    """Check this host. `package_manager` selects the install commands in the remedies."""
+    """Check this host.
+
+    Kernel features and a test container are tried only as root. `package_manager` selects the
+    install commands in the remedies.
+    """
     layout = CgroupLayout.detect()
     # Controllers that are still on cgroup v2 block crun until the engine has moved them.
     runtime = "" if layout.list_unified_controllers() else dependencies.RUNTIME.find()
@@ -47,7 +51,10 @@ def inspect_host(locations: EngineLocations, package_manager: str) -> list[Findi
 
 
 def inspect_rootless(data_root: Path, package_manager: str) -> list[Finding]:
-    """Check this machine and this unprivileged account for a rootless engine."""
+    """Check this machine and this unprivileged account for a rootless engine.
+
+    Kernel features, a test container and the disk are checked only if programs and account suffice.
+    """
     required = (
         dependencies.RUNTIME,
         dependencies.NFTABLES,

@@ -113,7 +113,10 @@ def read_configuration(release: str = "", root: Path = Path("/")) -> dict[str, s
 def check_feature(
     feature: Feature, probe_errors: Mapping[str, str], options: Mapping[str, str]
 ) -> Finding:
-    """Evaluate a feature from `probe_errors`, or else from the kernel's config `options`."""
+    """Evaluate a feature from `probe_errors`, or else from the kernel's config `options`.
+
+    Without either, a required feature is UNKNOWN, unless it has no config options.
+    """
     missing = [name for name in feature.options if name not in options] if options else []
     if feature.key in probe_errors:
         error = probe_errors[feature.key]
@@ -151,7 +154,10 @@ def _suggest_remedy(status: FindingStatus, missing: list[str]) -> str:
 
 
 def check_features(probe_errors: Mapping[str, str]) -> list[Finding]:
-    """Evaluate each kernel feature from `probe_errors` and the kernel's configuration."""
+    """Evaluate each kernel feature from `probe_errors` and the kernel's configuration.
+
+    An overlay error is ignored if the kernel has overlayfs; `check_disk` reports it.
+    """
     options = read_configuration()
     if probe_errors.get("overlay") and "\toverlay\n" in Path("/proc/filesystems").read_text():
         # The kernel supports it; the file system doesn't.

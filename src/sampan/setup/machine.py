@@ -21,7 +21,7 @@ UID_MAP = Path("/proc/self/uid_map")
 
 
 def check_machine() -> list[Finding]:
-    """Check the kernel's version, Python, privileges, AppArmor and network settings."""
+    """Check the kernel's version, architecture, Python, privileges, AppArmor and networking."""
     return [
         _check_kernel_version(platform.release()),
         check_architecture(platform.machine(), sys.maxsize),
@@ -62,7 +62,11 @@ def check_architecture(machine: str, max_size: int) -> Finding:
 
 
 def check_privileges(status: str, uid_map: str) -> Finding:
-    """Check that root has the capabilities that an engine needs; `status` is /proc/self/status."""
+    """Check that root has the capabilities that an engine needs; `status` is /proc/self/status.
+
+    The finding is MISSING without CAP_SYS_ADMIN or CAP_NET_ADMIN, OPTIONAL in a user namespace or
+    without CAP_SYS_RESOURCE, and always OK if this process isn't root.
+    """
     capabilities = parse_capabilities(status)
     name = "privileges"
     purpose = "the engine runs as root; containers are limited to its privileges"
@@ -99,6 +103,7 @@ def check_privileges(status: str, uid_map: str) -> Finding:
 
 
 def _check_apparmor() -> Finding:
+    """Report whether AppArmor is enabled; OPTIONAL if not."""
     is_enabled = apparmor.is_enabled()
     return Finding(
         name="AppArmor",
@@ -109,6 +114,7 @@ def _check_apparmor() -> Finding:
 
 
 def _check_network_settings() -> list[Finding]:
+    """Report `ip_forward` and `br_netfilter`; only a kernel without IPv4 is MISSING."""
     forwarding = _read_setting("net/ipv4/ip_forward")
     filtered = _read_setting("net/bridge/bridge-nf-call-iptables")
     return [
@@ -142,7 +148,11 @@ def find_existing_directory(path: Path) -> Path:
 
 
 def check_disk(data_root: Path, file_system: str, probe_errors: Mapping[str, str]) -> Finding:
-    """Check that the data root's disk has free space and, per the probe, supports overlays."""
+    """Check that the data root's disk has free space and, per the probe, supports overlays.
+
+    The finding is MISSING below `MIN_FREE_BYTES` or without overlays, and OPTIONAL below
+    `RECOMMENDED_FREE_BYTES`.
+    """
     free_bytes = shutil.disk_usage(find_existing_directory(data_root)).free
     overlay_error = probe_errors.get("overlay", "")
     summary = f"{file_system or 'disk'}, {free_bytes / _GIB:.1f} GiB free"

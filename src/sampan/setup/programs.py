@@ -26,7 +26,7 @@ MIN_VERSIONS = {"crun": (1, 8), "runc": (1, 1), "etcd": (3, 4)}
 
 
 def _read_version(path: str) -> str:
-    """Run the program and return its version number; "" if it prints none."""
+    """Run the program and return its version number; "" if it prints none or can't be run."""
     program = path.rpartition("/")[2]
     try:
         result = subprocess.run(
@@ -44,7 +44,7 @@ def _read_version(path: str) -> str:
 
 
 def is_too_old(program: str, version: str) -> bool:
-    """Return whether `version` is below the program's oldest supported one."""
+    """Return whether `version` is below the program's minimum; false if either is unknown."""
     return bool(version) and tuple(map(int, version.split(".")[:2])) < MIN_VERSIONS.get(
         program, (0, 0)
     )
@@ -72,7 +72,11 @@ def _check_program(need: HostDependency, package_manager: str) -> Finding:
 
 
 def find_installed(need: HostDependency) -> tuple[bool, str]:
-    """Return whether a usable version is installed, and a description of what was found."""
+    """Return whether a usable version is installed, and a description of what was found.
+
+    A library must load, a program must not be too old, BusyBox must be static, and the certificate
+    store must have a CA.
+    """
     if need is dependencies.CERTIFICATES:
         count = ssl.create_default_context().cert_store_stats()["x509_ca"]
         return count > 0, f"{count} CAs" if count else "none trusted"
@@ -88,7 +92,7 @@ def find_installed(need: HostDependency) -> tuple[bool, str]:
     if need is dependencies.BUSYBOX and not is_static(Path(path)):
         return False, "not statically linked"
     program = path.rpartition("/")[2]
-    # Few of these print one.
+    # Few of the rootless dependencies print a version.
     version = "" if need in dependencies.ROOTLESS_DEPENDENCIES else _read_version(path)
     if is_too_old(program, version):
         minimum = ".".join(map(str, MIN_VERSIONS[program]))

@@ -83,7 +83,10 @@ def detect_init(root: Path = Path("/")) -> tuple[InitSystem, bool]:
 
 
 def find_own_command(argv0: str, interpreter: str) -> list[str]:
-    """Return the command that starts this program. Symlinks are kept: they outlast upgrades."""
+    """Return the command that starts this program: its absolute path, or `python -m sampan.cli`.
+
+    Symlinks are kept: they outlast upgrades.
+    """
     path = shutil.which(argv0)
     if path is None or argv0.endswith(".py"):
         return [interpreter, "-m", "sampan.cli"]
@@ -110,12 +113,15 @@ def _quote(argument: str) -> str:
 def write_service_files(
     init: InitSystem, command: Sequence[str], root: Path = Path("/")
 ) -> list[Path]:
-    """Write the service's files that are missing or differ, and return their paths."""
+    """Write the service's files that are missing or differ, and return their paths.
+
+    A missing file isn't written if the package's unit in /usr/lib has the same text.
+    """
     written = []
     for name, relative_path, mode in init.files:
         path = root / relative_path
         text = render_file(name, command)
-        # The .deb's.
+        # The .deb installs its units in /usr/lib.
         effective = path if path.exists() else root / relative_path.replace("etc/", "usr/lib/")
         if effective.exists() and effective.read_text() == text:
             continue

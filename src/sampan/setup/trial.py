@@ -58,7 +58,11 @@ _MAC = "02:00:00:00:00:01"
 
 
 def enter_namespaces() -> None:
-    """Move this process into new mount, network, UTS and IPC namespaces; try a cgroup one."""
+    """Move this process into new mount, network, UTS and IPC namespaces; try a cgroup one.
+
+    An unprivileged user first enters a user namespace, and skips the cgroup namespace. All mounts
+    become private.
+    """
     if os.geteuid():
         rootless.create_namespaces()
     is_rootless = read_privileges().is_rootless
@@ -175,7 +179,10 @@ def try_balancing() -> None:
 
 
 def try_container(directory: Path, runtime: str) -> None:
-    """Run the host's `true` in a container, after mounting the cgroups that the engine would."""
+    """Run the host's `true` in a container, after mounting the cgroups that the engine would.
+
+    Raises OSError with the runtime's last error line, and TimeoutExpired.
+    """
     HierarchyMounts().mount_missing()
     bundle = directory / "bundle"
     (bundle / "rootfs").mkdir(parents=True)
@@ -275,7 +282,10 @@ def run_step(step: Callable[[], None]) -> str:
 
 
 def run(directory: Path, runtime: str) -> dict[str, str]:
-    """Try all features, and return each one's error ("" if it works)."""
+    """Try all features, and return each one's error ("" if it works).
+
+    If the namespaces can't be entered, nothing else is tried.
+    """
     results = {"namespaces": run_step(enter_namespaces)}
     if results["namespaces"]:
         return results  # further steps would modify the host

@@ -30,6 +30,7 @@ def define_for_ordering(containers: Sequence[Json]) -> list[ContainerDefinition]
 
 
 def sort_to_start(containers: Sequence[Json]) -> list[Json]:
+    """Return the `inspect` responses in start order, dependencies first."""
     by_id = {container["Id"]: container for container in containers}
     return [by_id[container.Id] for container in sort_for_start(define_for_ordering(containers))]
 

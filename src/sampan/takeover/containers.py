@@ -39,7 +39,10 @@ def carry_over_state(container: Json, before: Json) -> None:
 def start_containers(
     client: Client, containers: Sequence[Json], report: Callable[[str], None]
 ) -> int:
-    """Start the containers and pause those that were paused; report and count the failures."""
+    """Start the containers in order, and pause those that were paused.
+
+    Ignores containers that are gone. Passes each failure to `report`, and returns their number.
+    """
     failures = 0
     for container in containers:
         path = f"/containers/{container['Id']}"

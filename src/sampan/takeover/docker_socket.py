@@ -22,7 +22,7 @@ _START_TIMEOUT_S = 300.0  # a slow machine with many containers
 
 
 def is_reachable(client: Client) -> bool:
-    """Return whether the engine answers a ping."""
+    """Return whether the engine answers a ping; false if the request raises Unavailable."""
     try:
         client.call("GET", "/_ping").read()
     except Unavailable:

@@ -39,6 +39,7 @@ def save_image_to_file(client: Client, image: ImageItem, path: Path, progress: P
 
 
 def read_archive(path: Path, progress: Progress) -> Iterator[bytes]:
+    """Yield the file's chunks, and pass the size of each to `progress`."""
     with path.open("rb") as file:
         while chunk := file.read(_CHUNK_BYTES):
             progress(len(chunk))
@@ -48,7 +49,8 @@ def read_archive(path: Path, progress: Progress) -> Iterator[bytes]:
 def load_image(client: Client, image: ImageItem, archive: Iterable[bytes]) -> str:
     """Load the archive and return the image's id, which may differ from the old engine's.
 
-    Raises Internal if the engine reports an error or no ID.
+    For a lost image, imports the archive as a root file system. Raises Internal if the engine
+    reports an error or no ID.
     """
     is_lost = bool(image.container)
     response = client.call(
@@ -83,7 +85,7 @@ def ensure_tags(client: Client, image: ImageItem, image_id: str) -> None:
 
 
 def find_image(client: Client, image: ImageItem) -> str:
-    """Return the id that all of the image's tags resolve to; "" if there is no such image."""
+    """Return the id that all of the image's tags, or its id if untagged, resolve to; or else ""."""
     image_ids = {find_image_id(client, name) for name in image.tags or [image.id]}
     return image_ids.pop() if len(image_ids) == 1 else ""
 

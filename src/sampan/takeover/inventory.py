@@ -64,7 +64,10 @@ def ignore_statuses(*statuses: int) -> Iterator[None]:
 
 
 def read_inventory(client: Client) -> Inventory:
-    """Ask the engine for all its objects. Raises EngineError and Unavailable."""
+    """Ask the engine for all its objects, except untagged images that no container uses.
+
+    Raises EngineError and Unavailable.
+    """
     usage = client.get("/system/df")
     summaries = client.get("/containers/json", [("all", "1")])
     containers = [
@@ -128,7 +131,10 @@ def _find_unlisted(
 
 
 def find_bip(networks: Sequence[Json]) -> str:
-    """Return the IPv4 address and prefix length of the default bridge; "" if there is none."""
+    """Return the default bridge's IPv4 gateway as ADDRESS/PREFIX; "" if there is none.
+
+    A pool without a gateway gives its first address.
+    """
     for network in networks:
         if network["Name"] == "bridge":
             for pool in (network.get("IPAM") or {}).get("Config") or []:
@@ -139,7 +145,7 @@ def find_bip(networks: Sequence[Json]) -> str:
 
 
 def explain_unmovable_network(network: Json) -> str:
-    """Return why the network can't move; "" if it can."""
+    """Return why the network can't move (predefined, swarm, unknown driver); "" if it can."""
     if network["Name"] in PREDEFINED_NETWORKS:
         return "every engine creates its own"
     if network.get("Scope") == "swarm":
@@ -150,12 +156,12 @@ def explain_unmovable_network(network: Json) -> str:
 
 
 def explain_unmovable_volume(volume: Json) -> str:
-    """Return why the volume can't move; "" if it can."""
+    """Return why the volume can't move (its driver isn't `local`); "" if it can."""
     return "" if volume["Driver"] == "local" else f"no driver {volume['Driver']}"
 
 
 def explain_unmovable_container(container: Json) -> str:
-    """Return why the container can't move; "" if it can."""
+    """Return why the container can't move (a swarm task, or `--rm`); "" if it can."""
     if (container["Config"].get("Labels") or {}).get(_TASK_NAME_LABEL) == get_container_name(
         container
     ):

@@ -128,7 +128,10 @@ class JournalFile:
             raise MigrationDiskFull(self.directory) from error
 
     def reset(self) -> None:
-        """Start a new migration after a move back: keep images, and copy all volumes again."""
+        """Start a new migration after a move back, and save the journal.
+
+        Only the records of images and networks are retained; all volumes will be copied again.
+        """
         self.data = TakeOverJournal(
             images=self.data.images,
             volumes=dict.fromkeys(self.data.volumes, False),
@@ -139,7 +142,7 @@ class JournalFile:
     def invalidate_copies(self) -> None:
         """Mark copied files as outdated and delete the archives, since Docker kept running.
 
-        Does nothing once containers here have used the copies.
+        Doesn't save the journal. Does nothing once containers here have used the copies.
         """
         if self.data.started or self.data.arrived:
             return

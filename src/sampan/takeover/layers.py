@@ -79,6 +79,7 @@ def copy_upper(
 
 
 def _remove_paths(target: Path, paths: Iterable[str]) -> None:
+    """Remove the `paths` below `target`, deepest first, without leaving `target`."""
     for path in sorted(paths, key=len, reverse=True):  # a directory's content goes first
         parent, _, name = path.rpartition("/")
         dir_fd = open_beneath(target, parent or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -108,6 +109,7 @@ def save_changes(client: Client, container: Json, path: Path) -> None:
 
 
 def _copy_members(chunks: Iterator[bytes], out: tarfile.TarFile, names: set[str]) -> None:
+    """Copy the members with these `names` from the tar stream `chunks` to `out`."""
     stream = cast("Any", BufferedReader(_ChunkReader(chunks), 1 << 20))
     with tarfile.open(fileobj=stream, mode="r|") as source:
         for member in source:
@@ -126,7 +128,10 @@ def apply_changes(path: Path, target: Path, ids: IdMap | None = None) -> None:
 
 
 def copy_logs(source: Json, target_dir: Path) -> None:
-    """Copy a container's json-file logs, including rotated ones, into `target_dir` if it exists."""
+    """Copy a container's json-file logs, including rotated ones, into `target_dir` if it exists.
+
+    In the file names, the container's ID is replaced by the name of `target_dir`.
+    """
     log_path = Path(source.get("LogPath") or "/")
     if source["HostConfig"]["LogConfig"]["Type"] == "json-file" and target_dir.is_dir():
         for path in log_path.parent.glob(f"{source['Id']}-json.log*"):

@@ -62,7 +62,10 @@ class DockerMigration:
         return recreator.failures
 
     def _copy_images(self, inventory: Inventory) -> None:
-        """Copy the images that aren't here yet, or were pruned since an earlier copy."""
+        """Copy the images that aren't here yet, or were pruned since an earlier copy.
+
+        Saves each image's new ID in the journal.
+        """
         images = self.journal.data.images
         for image in inventory.images:
             if image.id in images and find_image_id(self._sampan, images[image.id]):
@@ -75,7 +78,10 @@ class DockerMigration:
             self.journal.save()
 
     def shut_down_docker(self) -> None:
-        """Stop Docker's containers, then stop and disable dockerd."""
+        """Stop Docker's containers, then stop and disable dockerd.
+
+        Records the inventory and dockerd's init system in the journal.
+        """
         self.stop_docker_containers()
         self._report.print_line("disabling dockerd")
         path = self.docker.endpoint.path
@@ -88,10 +94,10 @@ class DockerMigration:
         processes.stop_and_disable(path, processes.DOCKER_UNITS)
 
     def stop_docker_containers(self) -> None:
-        """Stop Docker's containers, and save what can't be queried once dockerd is off.
+        """Stop Docker's movable containers, and save what can't be queried once dockerd is off.
 
         That is the inventory, new images, and each container's upper directory or changed files.
-        Sets the journal's stage to `switching`.
+        Marks earlier copies as outdated, and sets the journal's stage to `switching`.
         """
         data = self.journal.data
         inventory = read_inventory(self.docker)
@@ -130,10 +136,10 @@ class DockerMigration:
         return take_over_socket(self.docker, self._sampan)
 
     def finish(self) -> int:
-        """Create Docker's objects here and start the containers; return how many failed.
+        """Create Docker's objects here and start those that were running; return how many failed.
 
-        Stops early if a volume fails. If nothing failed, marks the journal `moved` and deletes the
-        archives.
+        Makes the final copy of the volumes first, and stops early if a volume fails. If nothing
+        failed, marks the journal `moved` and deletes the archives.
         """
         data = self.journal.data
         recreator = self._create_recreator(data.source)
@@ -154,9 +160,10 @@ class DockerMigration:
 
 
 def find_conflicts(incoming: Inventory, local: Inventory, journal: JournalFile) -> list[str]:
-    """Return the `incoming` objects whose names are taken in the `local` inventory.
+    """Return the `incoming` objects, as "KIND NAME", whose names are taken in `local`.
 
-    With such a conflict, a container could start on the wrong data.
+    With such a conflict, a container could start on the wrong data. Volumes and containers that an
+    earlier run created are no conflict, and neither are networks with the same subnets.
     """
     migrated_volumes = journal.data.volumes
     volumes = {volume["Name"] for volume in local.volumes} - set(migrated_volumes)

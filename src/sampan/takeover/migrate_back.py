@@ -94,8 +94,9 @@ class ReverseMigration:
     def shut_down_engine(self, *, only_migrated: bool = False) -> None:
         """Save new images, stop this engine's containers, and stop and disable the engine.
 
-        Also sets the containers' restart policy to "no" and deletes the engine's bridges. Raises
-        DockerStillRunning.
+        Also sets the containers' restart policy to "no", deletes the engine's bridges and marks the
+        journal `returning`. With `only_migrated`, ignores objects that didn't come from Docker. If
+        the engine is already off, only deletes the bridges. Raises DockerStillRunning.
         """
         data = self._journal.data
         if is_other_engine(self._docker, self._sampan):
@@ -123,7 +124,11 @@ class ReverseMigration:
         processes.remove_bridges(data.source.networks)
 
     def _begin(self, inventory: Inventory) -> None:
-        """Record the start of the move back. Only complete copies may overwrite Docker's data."""
+        """Save `inventory` in the journal, and mark it `returning`.
+
+        Only complete copies may overwrite Docker's data, so only those are marked for copying back.
+        Also records the containers that ran in Docker but never here.
+        """
         data = self._journal.data
         assert data.docker is not None
         data.old = inventory
@@ -192,9 +197,10 @@ class ReverseMigration:
         return True
 
     def hand_over(self) -> None:
-        """Copy files back while neither engine runs, then start dockerd.
+        """Copy files back while neither engine runs, then release the socket and start dockerd.
 
-        Raises DockerNotStarted.
+        Also removes the written settings. Skips the copy if it is done, and the start if dockerd
+        runs. Raises DockerNotStarted.
         """
         data = self._journal.data
         remove_written_settings(data.settings)
@@ -213,7 +219,7 @@ class ReverseMigration:
             raise DockerNotStarted
 
     def _copy_volumes_back(self) -> None:
-        """Copy the volumes' files back into Docker's volumes."""
+        """Copy the completely migrated volumes back into Docker's, and journal each one."""
         data = self._journal.data
         assert data.docker is not None
         mountpoints = {volume["Name"]: Path(volume["Mountpoint"]) for volume in data.docker.volumes}
@@ -227,7 +233,11 @@ class ReverseMigration:
                 self._journal.save()
 
     def _copy_changes_back(self) -> None:
-        """Copy the containers' changed files and logs back into Docker's containers."""
+        """Copy the containers' changed files and logs back into Docker's containers.
+
+        Records each in the journal, and skips recorded ones. If an upper directory is unknown,
+        prints a notice and copies only the logs.
+        """
         data = self._journal.data
         assert data.docker is not None
         by_id = {container["Id"]: container for container in data.source.containers}
@@ -253,8 +263,9 @@ class ReverseMigration:
     def finish(self) -> int:
         """Create new objects in Docker and start the containers; return how many failed.
 
-        Stops Docker's containers whose copies were removed. If nothing failed, marks the journal
-        `returned` and deletes the archives.
+        Also loads the saved images, starts the containers that never ran here, and stops Docker's
+        containers whose copies were removed. If nothing failed, marks the journal `returned` and
+        deletes the archives.
         """
         data = self._journal.data
         images = {sampan_id: docker_id for docker_id, sampan_id in data.images.items()}
@@ -295,7 +306,10 @@ class ReverseMigration:
         return failures
 
     def _retire_containers(self, inventory: Inventory) -> None:
-        """Stop Docker's containers whose copies were removed here; free their names if needed."""
+        """Stop Docker's containers whose copies were removed here, and drop them from the journal.
+
+        Renames those whose names are needed.
+        """
         sampan_ids = {container["Id"] for container in inventory.containers}
         names = {container["Name"] for container in inventory.containers}
         for docker_id, sampan_id in list(self._journal.data.containers.items()):
@@ -305,7 +319,10 @@ class ReverseMigration:
                 self._journal.save()
 
     def _retire_container(self, docker_id: str, names: set[str]) -> None:
-        """Stop Docker's old container permanently, and rename it if `names` has its name."""
+        """Stop Docker's old container permanently, if it exists, and print a notice.
+
+        Renames it to NAME-SHORTID if `names` has its name.
+        """
         container = self._docker.find(f"/containers/{docker_id}/json")
         if container is None:
             return

@@ -53,7 +53,8 @@ class PreflightFailed(Unavailable):
 def run_preflight(text: str, program: list[str], directory: Path) -> None:
     """Start an engine with the daemon.json `text` in `directory`, run a container, and remove both.
 
-    Raises PreflightFailed.
+    Uses only `CONTAINER_RUNTIME_SETTINGS`. Deletes `directory` before and afterwards. Raises
+    PreflightFailed.
     """
     settings = json.loads(text or "{}")
     config = {key: settings[key] for key in CONTAINER_RUNTIME_SETTINGS if key in settings}
@@ -71,7 +72,10 @@ def run_preflight(text: str, program: list[str], directory: Path) -> None:
 
 @contextmanager
 def _run_engine(program: list[str], directory: Path) -> Iterator[Client]:
-    """Run a temporary daemon without networking in `directory`, and yield a client for it."""
+    """Run a temporary daemon without networking in `directory`, and yield a client for it.
+
+    Raises PreflightFailed, with the log's last line, if it doesn't start.
+    """
     socket = f"unix://{directory}/sock"
     path_args = ("--data-root", directory / "data", "--exec-root", directory / "exec", "-H", socket)
     daemon_args = (

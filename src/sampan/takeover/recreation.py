@@ -103,7 +103,10 @@ class ObjectRecreator:
         self.failures = 0
 
     def _run_step(self, label: str, step: Callable[[], None]) -> None:
-        """Run the step, report and count its failure, and save the journal."""
+        """Run the step, report and count its failure, and save the journal.
+
+        Catches only EngineError, SuccessorNameTaken and OSError.
+        """
         try:
             step()
         except (EngineError, SuccessorNameTaken, OSError) as error:
@@ -115,7 +118,10 @@ class ObjectRecreator:
     # --- volumes ----------------------------------------------------------------------------------
 
     def copy_volumes(self, *, is_final: bool) -> None:
-        """Create the volumes and copy their files. With `is_final`, record them as complete."""
+        """Create the movable volumes and copy their files; `is_final` records them as complete.
+
+        Failures are reported and counted, except that a full disk raises MigrationDiskFull.
+        """
         for volume in self._source.volumes:
             if not explain_unmovable_volume(volume):
                 self._run_step(
@@ -126,7 +132,9 @@ class ObjectRecreator:
     def _copy_volume(self, volume: Json, *, is_final: bool) -> None:
         """Create the volume on the new engine and copy its files; `is_final` marks it as done.
 
-        If the disk is full, removes the partial volume and raises MigrationDiskFull.
+        Skips a volume that is done, or exists but wasn't created by the migration. A size limit is
+        dropped with a notice. If the disk is full, removes the partial volume and raises
+        MigrationDiskFull.
         """
         name = volume["Name"]
         done = self._journal.data.volumes
@@ -153,7 +161,7 @@ class ObjectRecreator:
         done[name] = is_final
 
     def _remove_partial_volume(self, name: str) -> None:
-        """Remove a half-copied volume, which would leave the engine no disk space."""
+        """Remove a half-copied volume and its journal entry, to free disk space; ignore errors."""
         with suppress(EngineError):  # a container uses it
             self._client.delete(f"/volumes/{quote(name)}")
             del self._journal.data.volumes[name]
@@ -161,6 +169,7 @@ class ObjectRecreator:
     # --- networks and containers ------------------------------------------------------------------
 
     def create_networks(self) -> None:
+        """Create the movable networks that are missing, config-only networks first."""
         for network in sorted(
             self._source.networks, key=lambda network: not network.get("ConfigOnly")
         ):
@@ -168,12 +177,14 @@ class ObjectRecreator:
                 self._run_step(f"network {network['Name']}", partial(self._create_network, network))
 
     def _create_network(self, network: Json) -> None:
+        """Create the network and add it to the journal, unless one with its name exists."""
         if self._client.find(f"/networks/{quote(network['Name'])}") is None:
             request = define_network(codec.convert(network, NetworkView))
             self._client.post("/networks/create", body=codec.to_plain(request))
             self._journal.data.networks.append(network["Name"])
 
     def create_containers(self) -> None:
+        """Create the movable containers with their files and logs, dependencies first."""
         by_id = {container["Id"]: container for container in self._source.containers}
         by_age = define_for_ordering(
             sorted(by_id.values(), key=lambda container: str(container["Created"]))
@@ -227,7 +238,11 @@ class ObjectRecreator:
         return str(image_id)
 
     def _copy_container_files(self, container: Json, new_id: str) -> None:
-        """Copy the old container's changed files and logs into the container `new_id`, once."""
+        """Copy the old container's changed files and logs into the container `new_id`, once.
+
+        Also copies in Compose's configs and secrets again. If the new upper directory can't be
+        found, prints a notice and copies only the logs.
+        """
         filled = self._journal.data.filled
         if new_id in filled:
             return

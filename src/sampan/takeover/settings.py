@@ -60,11 +60,11 @@ def plan_settings(
     *,
     uses_systemd_cgroups: bool = False,
 ) -> PlannedDaemonConfig:
-    """Plan our daemon.json from dockerd's, without writing it.
+    """Plan our daemon.json from dockerd's, without writing it; plan none if `target` exists.
 
     Keeps Docker's default bridge address (`bip`) and its cgroup driver, so that monitoring finds
-    the containers where they were. Raises SettingsRejected if the engine, `program`, refuses the
-    file.
+    the containers where they were. Raises SettingsRejected if `source` is malformed or the engine,
+    `program`, refuses the file.
     """
     if target.exists():
         return PlannedDaemonConfig("", f"{target} already exists and is left unchanged")

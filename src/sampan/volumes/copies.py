@@ -59,6 +59,7 @@ class VolumeCopyStore:
         self._get_directory(name).mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def find(self, name: str) -> ReceivedCopy | None:
+        """Return the record of the volume's last completely received copy, or None."""
         try:
             body = (self._get_directory(name) / "copy.json").read_bytes()
         except FileNotFoundError:
@@ -73,7 +74,10 @@ class VolumeCopyStore:
     # --- receiving --------------------------------------------------------------------------------
 
     def find_base(self, name: str) -> str:
-        """Return the mark of the local copy that the next one can build on; "" for none."""
+        """Return the mark of the local copy that the next one can build on; "" for none.
+
+        An installed copy counts only if no entry of the volume has changed since.
+        """
         copy = self.find(name)
         if copy is None:
             return ""

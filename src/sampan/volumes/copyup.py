@@ -36,6 +36,7 @@ def copy_tree(source: Path, target: Path, ids: IdMap | None = None) -> None:
 
 
 def _copy_attributes(source: Path, target: Path, ids: IdMap | None) -> None:
+    """Give the directory `target` the owner (mapped by `ids`), mode and times of `source`."""
     file_stat = source.stat()
     fd = os.open(f"{target}/.", _DIRECTORY_FLAGS)  # the path may be that of a descriptor
     try:

@@ -25,7 +25,11 @@ class NoSuchDriver(NotFound):
 
 
 def check_options(name: str, options: Mapping[str, str]) -> None:
-    """Raise InvalidArgument, with Docker's message, for options that the local driver rejects."""
+    """Raise InvalidArgument, with Docker's message, for options that the local driver rejects.
+
+    These are unknown keys, an invalid or nonzero `size`, and mount options without both `device`
+    and `type`.
+    """
     for key in options:
         if key not in _KNOWN_OPTIONS:
             raise InvalidArgument(f'create {name}: invalid option: "{key}"')

@@ -79,7 +79,12 @@ class LocationSnapshots:
     # --- inspecting -------------------------------------------------------------------------------
 
     def find_obstacle(self, *, is_limited: bool) -> SnapshotObstacle | None:
-        """Return why no snapshot can be taken; None if one can."""
+        """Return why no snapshot can be taken; None if one can.
+
+        Obstacles are remote storage, a directory that the host also uses, a nested mount, and less
+        free space than two copies need. With `is_limited`, the size limits for automatic snapshots
+        apply too. Raises OSError.
+        """
         location = self._location
         volumes_root = self._store.mountpoint("").parent.resolve()
         if location.is_remote:
@@ -116,6 +121,7 @@ class LocationSnapshots:
             return
 
     def is_written_since(self, time_ns: int) -> bool:
+        """Return whether any entry's ctime is after `time_ns`. Raises OSError."""
         with self._open() as opened:
             return any(file_stat.st_ctime_ns > time_ns for file_stat in _walk(opened))
 
@@ -140,10 +146,11 @@ class LocationSnapshots:
     # --- taking a snapshot ------------------------------------------------------------------------
 
     def begin_copy(self, draft: Path, progress: Progress) -> None:
-        """Pre-copy idle files into a draft while containers run; `finish_copy` does the rest.
+        """Pre-copy a directory's idle files into a draft while containers run.
 
-        A write to a mapped file updates its mtime only if the page was flushed before. So the
-        source is synced first, and files that have changed since then are dropped from the draft.
+        `finish_copy` does the rest, and copies a single file. A write to a mapped file updates its
+        mtime only if the page was flushed before. So the source is synced first, and files that
+        have changed since then are dropped from the draft.
         """
         with self._open() as opened:
             if not opened.is_dir():
@@ -170,6 +177,7 @@ class LocationSnapshots:
     def restore_snapshot(self, snapshot: VolumeSnapshot, replaced_name: str) -> VolumeSnapshot:
         """Restore a snapshot completely or not at all; return a snapshot of the replaced data.
 
+        That snapshot is `replaced_name`; one left by a crashed attempt is retained and returned.
         The caller must have exclusive access. Raises OSError, or RevertFailed if the previous
         content couldn't be restored either.
         """
@@ -284,6 +292,7 @@ def _remove_differing(root: Path, saved: Path, since_ns: int) -> None:
 
 
 def _remove_files(root: Path, is_stale: Callable[[os.stat_result], bool]) -> None:
+    """Remove the entries below `root`, except directories, for which `is_stale` is true."""
     for path, file_stat in walk_tree(root, is_changing=True):
         if is_stale(file_stat) and not stat.S_ISDIR(file_stat.st_mode):
             _unlink_beneath(root, path)
@@ -299,6 +308,7 @@ def _unlink_beneath(root: Path, path: str) -> None:
 
 
 def _copy(source: Path, target: Path, progress: Progress) -> None:
+    """Make `target` a copy of a directory tree or a single file, with owners, modes and times."""
     if source.is_dir():
         TreeCopy(source, target, progress).run()
     else:

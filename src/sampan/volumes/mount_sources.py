@@ -34,7 +34,11 @@ class DataLocation(Struct, frozen=True):
 
 
 def resolve_location(store: VolumeStore, volume_name: str, source: str) -> DataLocation | None:
-    """Resolve a volume, or else a host path; return None for a socket or an empty path."""
+    """Resolve a volume, or else a host path; return None for a socket or an empty path.
+
+    A volume that binds a host directory, or whose directory is a symlink or mount point, resolves
+    as a host path. Other volumes with options are remote, and an unknown volume has no files.
+    """
     if not volume_name:
         return _resolve_host_location(source) if source else None
     volume = store.find(volume_name)
@@ -53,7 +57,10 @@ def resolve_location(store: VolumeStore, volume_name: str, source: str) -> DataL
 
 
 def _resolve_host_location(source: str) -> DataLocation | None:
-    """Resolve a host path's symlinks and classify it; return None for a socket."""
+    """Resolve a host path's symlinks and classify it; return None for a socket.
+
+    A missing path that ends in `.sock` counts as a socket.
+    """
     links = []
 
     def read_link(parts: list[str]) -> str | None:

@@ -53,9 +53,10 @@ class VolumeMounter:
     ) -> bool:
         """Fill an empty volume from the directory `source`; return whether anything was done.
 
-        This includes volumes backed by a host directory or a network share. With `subpath`, only
-        that directory is checked and filled. `ids` is the ID map of the container's user namespace,
-        and is applied to host directories.
+        This includes volumes backed by a host directory or a network share, which are mounted
+        temporarily. With `subpath`, only that directory is checked and filled. Does nothing if
+        `source` or `subpath` is missing. `ids` is the ID map of the container's user namespace, and
+        is applied to host directories.
         """
         if not source.is_dir():
             return False
@@ -85,7 +86,7 @@ class VolumeMounter:
         return True
 
     def unmount(self, volume: LocalVolume) -> None:
-        """Unmount a volume if it is mounted. The caller holds its lock."""
+        """Lazily unmount a volume with options if it is mounted. The caller holds its lock."""
         if volume.options and _is_mounted(volume):
             unmount(volume.mountpoint, lazy=True)
 

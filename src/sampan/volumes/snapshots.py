@@ -73,12 +73,12 @@ class VolumeSnapshot(Struct, frozen=True):
 
 
 def format_time(time_ns: int) -> str:
-    """Format a timestamp in UTC for use in a snapshot's name."""
+    """Format a timestamp in UTC as YYYYMMDD-HHMMSS, for use in a snapshot's name."""
     return re.sub(r"[-:]", "", gotime.format_ns(time_ns)[:19]).replace("T", "-")
 
 
 def make_replaced_name() -> str:
-    """Return a new snapshot name for content that is about to be replaced."""
+    """Return a new snapshot name, `replaced-TIME.RANDOM`, for content about to be replaced."""
     return f"{REPLACED_PREFIX}{format_time(gotime.now_ns())}.{shorten_id(random_id())}"
 
 
@@ -136,7 +136,11 @@ class VolumeSnapshots:
         return None
 
     def expire(self, scratch: Path, exempt: Collection[str] = ()) -> None:
-        """Delete the automatic snapshots that are too old or too many, except `exempt`."""
+        """Delete the automatic snapshots that are too old or too many, except `exempt`.
+
+        Each kind retains its newest `RETAINED_COUNT` for `RETENTION_NS`. `scratch` is an unused
+        path.
+        """
         for kind in (BEFORE_UPDATE_PREFIX, REPLACED_PREFIX, RESUMED_SUFFIX):
             automatic = [snapshot for snapshot in self.list_all() if snapshot.kind == kind]
             # Snapshots dated in the future by a wrong clock count as the oldest.
@@ -151,9 +155,9 @@ class VolumeSnapshots:
                     self.remove(snapshot.name, scratch)
 
     def choose_name(self, requested: str) -> str:
-        """Return a name for a new snapshot: `requested`, or else the current time.
+        """Return a name for a new snapshot: `requested`, or else the time, with `.N` if taken.
 
-        Raises InvalidArgument if `requested` is invalid, and Conflict if it is taken.
+        Raises InvalidArgument if `requested` is invalid or reserved, and Conflict if it is taken.
         """
         if not requested:
             requested = format_time(gotime.now_ns())
@@ -167,7 +171,7 @@ class VolumeSnapshots:
         return requested
 
     def add(self, name: str, draft: Path) -> None:
-        """Commit a synced draft as the snapshot `name`, by renaming it."""
+        """Commit a synced draft as the snapshot `name`, taken now, by renaming it."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         os.utime(draft, ns=(gotime.now_ns(),) * 2)
         draft.rename(self._root / name)
@@ -184,8 +188,9 @@ class VolumeSnapshots:
     def roll_back(self, name: str, draft: Path) -> None:
         """Give the volume the content of a synced draft, which is a copy of the snapshot `name`.
 
-        The current content becomes `before-rollback`, unless the same rollback has just put it
-        there: repeating a killed command must not lose the data that its first run saved.
+        The current content becomes `before-rollback`. Repeating a killed command must not lose the
+        data that its first run saved, so the same rollback leaves `before-rollback` unchanged, or
+        retains it as `replaced-*` if the volume has changed since.
         """
         previous = self._root / BEFORE_ROLLBACK
         data = self._volume.mountpoint
@@ -234,7 +239,7 @@ def write_archive(directory: Path, out: BlockingSink) -> None:
 
 
 def read_archive(draft: Path, source: BlockingSource) -> None:
-    """Unpack a tar into a draft; its member `.` gives the volume its owner and mode."""
+    """Unpack a possibly compressed tar into a draft; `.` gives the volume its owner and mode."""
     reader = TarReader(open_decompressed(source)[1])
     data = draft / DATA_DIRECTORY
     with Extractor(data, layer=False) as extractor:

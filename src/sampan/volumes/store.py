@@ -92,9 +92,9 @@ class VolumeStore:
     ) -> tuple[LocalVolume, bool]:
         """Return the named volume, creating it if needed, and whether it is new.
 
-        Without a name it is anonymous, and belongs to the container `owner`.
-
-        Raises InvalidArgument for an invalid name or options, and NoSuchDriver.
+        An existing volume is returned unchanged, whatever the options and labels. Without a name
+        the volume is anonymous, and belongs to the container `owner`. Raises InvalidArgument for an
+        invalid name or options, and NoSuchDriver.
         """
         all_labels = dict(labels or {})
         if name:
@@ -179,10 +179,11 @@ class VolumeStore:
         return target if os.path.lexists(target) else None
 
     def adopt(self, volume: LocalVolume, directory: Path) -> None:
-        """Commit a volume, then move its directory `directory` into place. Raises Conflict.
+        """Commit a volume, then move `directory` into place as its directory.
 
-        After a crash in between, `sweep` completes the move of a draft, and the trash completes the
-        move of a trashed volume.
+        Raises Conflict if the name is taken, and InvalidArgument if it is invalid. After a crash in
+        between, `sweep` completes the move of a draft, and the trash completes the move of a
+        trashed volume.
         """
         check_name(volume.name)
         document = _Document(
@@ -272,6 +273,7 @@ class VolumeStore:
     def rename(self, name: str, new_name: str, *, keeps_labels: bool = True) -> None:
         """Rename a volume, which also makes an anonymous volume a named one without an owner.
 
+        If an interrupted rename has already moved the directory, only the old name is removed.
         Raises NoSuchVolume, and Conflict if the new name is taken.
         """
         with self._get_lock(new_name), self._lock:
@@ -326,7 +328,10 @@ class VolumeStore:
                 remove_tree(path)
 
     def _finish_renames(self, documents: dict[str, _Document]) -> None:
-        """Drop the document without a directory, where an interrupted rename has left two."""
+        """Drop the document without a directory, where an interrupted rename has left two.
+
+        The two are recognized by their creation time. Also removes the entry from `documents`.
+        """
         names: defaultdict[int, set[str]] = defaultdict(set)
         for name, document in documents.items():
             names[document.created_ns].add(name)

@@ -36,7 +36,7 @@ TIMESTAMP_GRANULARITY_NS = 1_500_000_000
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _FILE_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _BLOCK_BYTES = 512
-# Removed or replaced.
+# The entry was removed or replaced meanwhile.
 _GONE_ERRNOS = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO})
 
 Signatures = dict[str, int]
@@ -113,6 +113,10 @@ class TreeSender:
                 raise
 
     def _send_file(self, writer: TarWriter, dir_fd: int, path: str) -> None:
+        """Flush a regular file and write it, sparsely if it has holes; skip any other type.
+
+        Records its signature, and adds its data to `sent_bytes`.
+        """
         fd = os.open(path.rpartition("/")[2], _FILE_FLAGS, dir_fd=dir_fd)
         try:
             file_stat = os.fstat(fd)
@@ -131,7 +135,10 @@ class TreeSender:
             os.close(fd)
 
     def _send_if_unchanged(self, writer: TarWriter, path: str, file_stat: os.stat_result) -> bool:
-        """Write only the name of a file that the receiver has unchanged; return whether it did."""
+        """Write only the name of a file that the receiver has unchanged; return whether it did.
+
+        Its signature is carried over to `signatures`.
+        """
         signature = self._base_signatures.get(path)
         if signature != _compute_signature(file_stat):
             return False
@@ -140,7 +147,10 @@ class TreeSender:
         return True
 
     def _send_if_link(self, writer: TarWriter, path: str, file_stat: os.stat_result) -> bool:
-        """Write a further name of a sent file as a hard link; return whether it did."""
+        """Write a further name of a sent file as a hard link; return whether it did.
+
+        Remembers the first name of each inode, and records the signature of a further name.
+        """
         if file_stat.st_nlink < 2:
             return False
         first = self._links.setdefault((file_stat.st_dev, file_stat.st_ino), path)
@@ -196,7 +206,11 @@ def _read_xattrs(fd: int) -> dict[str, bytes]:
 
 
 def _find_extents(fd: int, file_stat: os.stat_result) -> tuple[tuple[int, int], ...] | None:
-    """Return offset and length of each part of a sparse file that has data; None if not sparse."""
+    """Return offset and length of each part of a sparse file that has data.
+
+    A trailing hole adds an empty part at the file's end. Returns None if the file isn't sparse, or
+    has more than `MAX_RUNS` parts.
+    """
     if file_stat.st_blocks * _BLOCK_BYTES >= file_stat.st_size:
         return None
     extents = []

@@ -41,11 +41,15 @@ _MAX_OOM_SCORE_ADJ = 1000  # copies are killed first when the host runs out of m
 
 
 def make_copy_name(name: str) -> str:
+    """Return the name of an object's test copy: prefixed, and cut to 255 characters."""
     return f"{RESTORE_TEST_PREFIX}-{name}"[:255]
 
 
 def clean_up_job(client: Client, work_dir: Path) -> None:
-    """Clean up after a job: its dump process, restore test objects, and directories."""
+    """Clean up after a job: its dump process, restore test objects, and directories.
+
+    Does nothing if `work_dir` doesn't exist.
+    """
     if not work_dir.exists():
         return
     kill_dump(work_dir)
@@ -77,7 +81,10 @@ def explain_untestable(container: ContainerDefinition, index: BackupIndex) -> st
 
 
 def define_network(name: str, index: BackupIndex) -> NetworkCreate:
-    """Return the definition of an isolated test network; `name` is the copy's name."""
+    """Return the definition of an isolated test network; `name` is the copy's name.
+
+    It reuses one address pool per IP version of the saved network, if there is one.
+    """
     original = _find_network(name, index) or NetworkCreate()
     pools = {":" in pool.Subnet: pool for pool in (original.IPAM and original.IPAM.Config) or ()}
     return NetworkCreate(
@@ -111,7 +118,8 @@ def define_copy(
     """Return the definition of a container's isolated copy.
 
     `sources` maps saved paths to the restored trees, and `started` names the containers that get a
-    copy.
+    copy. The copy runs its health check every second, logs to `json-file`, and is the first to be
+    killed when the host runs out of memory.
     """
     request = original.Request
     mounts = [mount for mount in original.Mounts if mount.Source not in _SYSTEM_FILES]

@@ -58,7 +58,8 @@ class CopyEvidence(Struct, frozen=True):
 def plan_requirements(client: Client, definition: ContainerDefinition) -> ReadinessRequirements:
     """Return the readiness requirements of the container's copy, which must already exist.
 
-    Sends probes to the original if it is running.
+    Sends probes to the original if it is running. If the original answers no domain and has no open
+    port, health check or dump, all domains count.
     """
     # Includes the image's exposed ports.
     config = _inspect(client, make_copy_name(definition.Name)).Config
@@ -114,7 +115,10 @@ def _find_running(client: Client, name: str) -> _InspectedContainer | None:
 
 
 def _find_address(container: _InspectedContainer, definition: ContainerDefinition) -> ProbeAddress:
-    """Return the address at which to probe the original container or its copy."""
+    """Return the address at which to probe the original container or its copy.
+
+    This is its first IP address, or loopback if it has none or is defined with the host's network.
+    """
     netns = f"/proc/{container.State.Pid}/ns/net"
     # On the host's network the proxy connects to loopback, so the program may listen only there.
     if definition.Request.HostConfig.NetworkMode != HOST:

@@ -45,7 +45,7 @@ def derive_service_key(container: ContainerDefinition) -> str:
 
 
 def list_links(container: ContainerDefinition) -> list[tuple[str, str]]:
-    """Return the (name, alias) pairs of the container's links."""
+    """Return the sorted (name, alias) pairs of the links; the alias defaults to the name."""
     endpoints = (container.Request.NetworkingConfig.EndpointsConfig or {}).values()
     texts = list(container.Request.HostConfig.Links or ())
     for endpoint in endpoints:
@@ -82,7 +82,11 @@ def plan_start_groups(index: BackupIndex) -> list[list[SavedGroup]]:
 
 
 def _list_connections(container: ContainerDefinition) -> set[str]:
-    """Return the container and network names that connect a container to others."""
+    """Return the container and network names that connect a container to others.
+
+    These are its own name, its links, its network's owner, and `network NAME` for each user-defined
+    network.
+    """
     networks = (container.Request.NetworkingConfig.EndpointsConfig or {}).keys()
     names = {container.Name, find_network_owner(container), *dict(list_links(container))} - {""}
     return names | {f"network {name}" for name in networks - _BUILTIN_NETWORKS}
@@ -110,6 +114,7 @@ def may_depend_on(
     """Return whether a container may depend on the other one.
 
     That is, it declares the dependency, or names the other in its settings or in its log `lines`.
+    Naming doesn't count if the other container declares the reverse dependency.
     """
     if declares_dependency(container, other):
         return True
@@ -142,7 +147,8 @@ def explain_inconclusive(
 ) -> str:
     """Return why a copy may have failed even with intact data, or "" if no reason is known.
 
-    Always returns "" for a database with a dump. `absent` are the peers unavailable in the test.
+    The copy may need one of the `absent` peers, which are unavailable in the test, or external
+    network access. Always returns "" for a database with a dump.
     """
     if read_labels(container.Request.Labels).get(BACKUP_DUMP):
         return ""
@@ -156,6 +162,7 @@ def explain_inconclusive(
 
 
 def _has_external_health_check(container: ContainerDefinition) -> bool:
+    """Return whether the health check has a public IPv4 address or an external URL."""
     check = " ".join(_list_health_command(container))
     hosts = [host for host in _URL_HOST.findall(check) if not host.endswith(".localhost")]
     try:

@@ -48,6 +48,7 @@ class NoMemoryForCopies(Unavailable):
 
 
 def _measure_spare_memory() -> int:
+    """Return the host's available memory minus a reserve, in bytes; the result may be negative."""
     lines = Path("/proc/meminfo").read_text().splitlines()
     sizes = {line.partition(":")[0]: int(line.split()[1]) << 10 for line in lines}
     return sizes["MemAvailable"] - max(_MEMORY_RESERVE_BYTES, sizes["MemTotal"] // 20)
@@ -95,6 +96,7 @@ class _CopyRun(Struct, kw_only=True):
 
     @property
     def is_finished(self) -> bool:
+        """True if the copy is ready, can never be ready, or has exited after its last start."""
         is_exhausted = not self.is_up and self.starts >= self.most_starts
         return self.is_ready or self.is_hopeless or is_exhausted
 
@@ -129,8 +131,8 @@ class CopyStarter:
     def run(self) -> tuple[dict[str, CopyEvidence], dict[str, CopyFailure]]:
         """Start the copies; return evidence and failures, both by the originals' names.
 
-        A failed check counts as a failure only if an earlier test verified the service. Raises
-        NoMemoryForCopies.
+        Polls until all copies are finished or `_READY_TIMEOUT_S` has passed. A failed check counts
+        as a failure only if an earlier test verified the service. Raises NoMemoryForCopies.
         """
         while True:
             for run in self._runs:
@@ -155,7 +157,10 @@ class CopyStarter:
         return evidence, failures
 
     def _poll(self, run: _CopyRun) -> None:
-        """Poll a copy once: start it if due, record its exit, or check its readiness."""
+        """Poll a copy once: start it if due, record its exit, or check its readiness.
+
+        A copy with a dependency is restarted with exponential backoff.
+        """
         if not run.is_up:
             wait_s = 2 ** (run.starts - 1) if run.most_starts > _MAX_STARTS and run.starts else 0
             if run.starts < run.most_starts and time.monotonic() >= run.since_s + wait_s:
@@ -206,6 +211,10 @@ class CopyStarter:
                 other.starts = min(other.starts, 1)  # it may have waited for this one
 
     def _collect_evidence(self, run: _CopyRun, *, has_dump: bool) -> CopyEvidence:
+        """Check the copy's readiness once, and return the result.
+
+        A ready copy is verified only if there was something to check, or with `has_dump`.
+        """
         readiness = check_copy(self._session.client, run.old, run.requirements)
         if not readiness.is_ready:
             return CopyEvidence(is_verified=False, detail=readiness.detail, failed_check=True)
@@ -217,7 +226,11 @@ class CopyStarter:
         return CopyEvidence(is_verified=False, detail=_NOTHING_TO_CHECK)
 
     def _is_overdue(self, run: _CopyRun) -> bool:
-        """Return whether the update timeout that the owner has set for the service has passed."""
+        """Return whether the service's update timeout has passed; false if it has none.
+
+        The timeout counts from the copy's start or from when any copy last became ready, whichever
+        is later.
+        """
         timeout_s = read_policy(read_labels(run.old.Request.Labels)).timeout_s
         waited_s = time.monotonic() - max(run.since_s, self._last_ready_s)
         return timeout_s is not None and waited_s > timeout_s
@@ -226,6 +239,7 @@ class CopyStarter:
         """Dump the copy and return whether that worked; record a failure in `run`.
 
         A dump under half the saved size fails permanently: the database started without its files.
+        A completed dump extends the deadline by its duration.
         """
         session = self._session
         started_s = time.monotonic()

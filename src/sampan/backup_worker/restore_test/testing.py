@@ -42,7 +42,11 @@ class RestoreTest:
         self.verified_services: set[str] = set()
 
     def run(self) -> None:
-        """Restore and start every start group, read the dumps, and run `restic check`."""
+        """Restore and start every start group, read the dumps, and check 5% of the repository.
+
+        The backup's own problems and dumps of the wrong size become session problems. Swarm
+        services are reported as untested. Raises ResticFailed if the repository check fails.
+        """
         session = self._session
         index = self._index
         session.problems.update(
@@ -65,6 +69,7 @@ class RestoreTest:
         session.restic.run("check", "--read-data-subset=5%")
 
     def _list_running(self, groups: list[SavedGroup]) -> list[ContainerDefinition]:
+        """Return the groups' containers that were running at backup time, in start order."""
         names = {name for group in groups for name in group.members}
         members = [
             original for original in self._index.definitions.Containers if original.Name in names
@@ -74,7 +79,8 @@ class RestoreTest:
     def _test_start_group(self, groups: list[SavedGroup], peers: list[ContainerDefinition]) -> None:
         """Test groups together, or one by one if disk or memory is short; then clean up.
 
-        `peers` are the running containers of the whole start group.
+        `peers` are the running containers of the whole start group. A single group that doesn't fit
+        is reported as untested, and other errors become session problems.
         """
         session = self._session
         title = ", ".join(group.name for group in groups if group.trees)
@@ -97,13 +103,15 @@ class RestoreTest:
                 self._test_start_group([group], peers)
 
     def _report_untested(self, title: str, reason: str) -> None:
+        """Send a "not tested" line to the client, and add `title` to `untested`."""
         send(text=f"{title[0].upper()}{title[1:]}: not tested: {reason}")
         self.untested.append(title)
 
     def _test_together(self, groups: list[SavedGroup], peers: list[ContainerDefinition]) -> None:
         """Restore the groups' files, start copies of their containers, and report the results.
 
-        Raises InsufficientDiskSpace, NoMemoryForCopies and DataLoss.
+        Untestable containers get no copy. If no testable container writes to saved data, only the
+        files are checked. Raises InsufficientDiskSpace, NoMemoryForCopies and DataLoss.
         """
         session = self._session
         index = self._index
@@ -143,6 +151,7 @@ class RestoreTest:
                 self._report_failure(original, failures.get(original.Name), reason)
 
     def _has_data(self, original: ContainerDefinition) -> bool:
+        """Return whether the container has a writable mount whose source is in the backup."""
         written = [mount.Source for mount in original.Mounts if mount.RW]
         return any(map(self._index.find_tree, written))
 
@@ -174,7 +183,10 @@ class RestoreTest:
     def _create_copies(
         self, containers: list[ContainerDefinition], sources: dict[str, str]
     ) -> dict[str, CopyFailure]:
-        """Create the copies and their networks; return the failures by the originals' names."""
+        """Create the copies and their networks, and load missing images.
+
+        Returns the failures by the originals' names.
+        """
         session = self._session
         names = {original.Name for original in containers}
         networks: set[str] = set()
@@ -194,6 +206,7 @@ class RestoreTest:
         return failures
 
     def _report_evidence(self, original: ContainerDefinition, evidence: CopyEvidence) -> None:
+        """Send the copy's result to the client; add it to `verified_services` or `unverified`."""
         if evidence.is_verified:
             send(text=f"Container {original.Name}: works ({evidence.detail})")
             self.verified_services.add(derive_service_key(original))
@@ -204,10 +217,10 @@ class RestoreTest:
     def _report_failure(
         self, original: ContainerDefinition, failure: CopyFailure | None, untested_reason: str
     ) -> None:
-        """Report a copy that failed or wasn't started.
+        """Report a copy that failed or wasn't started, with its log lines.
 
-        Records a session problem if the copy failed, has data or a dump, and has no
-        `untested_reason`.
+        If the container has data or a dump, it is added to `untested` given an `untested_reason`;
+        otherwise its failure is recorded as a session problem.
         """
         title = f"container {original.Name}"
         has_data = self._has_data(original) or original.Name in self._index.dumps

@@ -44,7 +44,8 @@ _PREVIOUS_IDS_LABEL = f"{COMPOSE_PREFIX}sampan_former_ids"
 def select_project(index: BackupIndex, project: str) -> None:
     """Reduce the index in place to a project's objects and the volumes and networks they use.
 
-    Raises NotFound if the backup has no such project.
+    Also drops other projects' trees, the task images and the update hooks. Raises NotFound if the
+    backup has no such project.
     """
     definitions = index.definitions
 
@@ -103,9 +104,10 @@ def select_project(index: BackupIndex, project: str) -> None:
 
 
 def restore_swarm(session: BackupSession, index: BackupIndex) -> None:
-    """Restore a manager's swarm snapshot and keys into the data root.
+    """Restore a manager's swarm snapshot and keys into the data root, and print the next steps.
 
-    Raises NotFound if the backup has no swarm, and Conflict if this engine has swarm state.
+    Removes those trees from `index`. Raises NotFound if the backup has no swarm, and Conflict if
+    this engine has swarm state.
     """
     trees = server.pop_engine_trees(index, server.SWARM_COPY)
     if not trees:
@@ -177,11 +179,11 @@ class EngineRestorer:
         self._files = FileRestorer(session, index, request, progress)
 
     def restore(self) -> None:
-        """Restore everything that is missing from the engine, and start the containers that were
-        running.
+        """Restore what is missing from the engine, and start the containers that were running.
 
-        Raises Conflict if security settings are weaker here, or if data to replace is in use.
-        Failures of single objects are recorded as session problems.
+        With `replace`, existing data is replaced too; a saved swarm is only mentioned. Raises
+        Conflict if security settings are weaker here, unless `unguarded`, or if data to replace is
+        in use. Failures of single objects are recorded as session problems.
         """
         self._restore_config()
         if not self._request.unguarded:
@@ -218,7 +220,10 @@ class EngineRestorer:
         return {name for record in self._session.read_restores() for name in record.starts}
 
     def _restore_config(self) -> None:
-        """Restore daemon.json as a copy in the backups' directory."""
+        """Restore a saved daemon.json as a copy in the backups' directory.
+
+        Replaces an earlier copy, and removes the tree from the index.
+        """
         if trees := server.pop_engine_trees(self._index, server.CONFIG_COPY):
             Path(self._engine.data_root, server.CONFIG_COPY).unlink(missing_ok=True)
             self._files.restore_trees(trees)
@@ -226,7 +231,8 @@ class EngineRestorer:
     def _restore_objects(self) -> None:
         """Create the missing engine objects, then start containers and jobs.
 
-        Failures are recorded as session problems.
+        Also restores registry logins, the state of automatic updates, symlinks to mount sources,
+        domain files and task images. Failures are recorded as session problems.
         """
         session = self._session
         definitions = self._definitions
@@ -270,8 +276,9 @@ class EngineRestorer:
     def _ensure_container(self, container: ContainerDefinition) -> bool:
         """Create the container unless it exists; return whether it waits for its first start.
 
-        Loads missing images. A container that Compose has created is left for Compose to start,
-        because it has no secrets and configs until then.
+        Loads missing images, and prints the result. An existing container waits only if it never
+        started and has the saved image and files: one that Compose has created is left for Compose
+        to start, because it has no secrets and configs until then.
         """
         session = self._session
         name = container.Name
@@ -292,6 +299,8 @@ class EngineRestorer:
         """Return the definition with a label for the old IDs of the containers it shares with.
 
         Compose's config hash includes those IDs, so `up` would otherwise see a changed service.
+        Without a config hash, or shared namespaces or volumes, the definition is returned
+        unchanged.
         """
         labels = container.Request.Labels or {}
         host = container.Request.HostConfig
@@ -346,7 +355,11 @@ class EngineRestorer:
             time.sleep(0.5)
 
     def _restore_jobs(self) -> None:
-        """Create the jobs. A job whose data is missing is paused until a restore finds the data."""
+        """Create the missing jobs, and load their images.
+
+        A job whose data is missing is recorded as a session problem and paused, until a later
+        restore finds the data and resumes it.
+        """
         session = self._session
         index = self._index
         existing = self._list_existing_jobs()
@@ -394,7 +407,12 @@ class EngineRestorer:
         return ""
 
     def _has_data(self, source: str) -> bool:
-        """Return whether a bind mount source has the data that its container needs to start."""
+        """Return whether a bind mount source has the data that its container needs to start.
+
+        A saved source must be completely restored or kept, and resolve as it did at backup time. A
+        source that failed to be saved must have data. Any other source must exist or be a system
+        path.
+        """
         index = self._index
         has_data_by_path = self._files.has_data_by_path
         path = index.resolve(source)

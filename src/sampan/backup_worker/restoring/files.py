@@ -63,7 +63,11 @@ class FileRestorer:
         self.has_data_by_path: dict[str, bool] = {}
 
     def plan_trees(self, trees: Sequence[SavedTree]) -> list[RestoreItem]:
-        """Return the volumes and host paths that `restore_trees` will write."""
+        """Return the volumes and host paths that `restore_trees` will write.
+
+        Omits engine files and finished trees. A tree that is kept or fails is replaced by its
+        nested trees.
+        """
         items = []
         for tree in trees:
             with suppress(SampanError, OSError):  # `restore_trees` reports the failure
@@ -76,18 +80,21 @@ class FileRestorer:
         return items
 
     def _plan_tree(self, tree: SavedTree) -> RestoreItem:
+        """Return the tree's plan item; an unused volume is reserved, unless `replace` is set."""
         is_empty_volume = bool(tree.volume) and not self._request.replace
         is_reserved = is_empty_volume and not self._is_in_use(self._locate(tree))
         return RestoreItem(make_item_name(tree), is_reserved)
 
     def _is_done(self, tree: SavedTree) -> bool:
+        """Return whether an earlier attempt of this restore has put the tree in place."""
         return self._progress.is_done(make_item_name(tree), self._locate(tree))
 
     def restore_trees(self, trees: Sequence[SavedTree]) -> None:
         """Restore the trees that have no data here, or all trees with `replace`.
 
-        If a tree is kept or fails, its nested trees are tried. Updates `has_data_by_path`, and
-        records failures as session problems under the tree's title.
+        Prints "Restored" or "Kept" for each. If a tree is kept or fails, its nested trees are
+        tried. Updates `has_data_by_path`, and records failures as session problems under the tree's
+        title.
         """
         session = self._session
         pending = []
@@ -150,13 +157,17 @@ class FileRestorer:
                 self._claimed.difference_update(paths)
 
     def _should_restore(self, tree: SavedTree) -> bool:
-        """Return whether to restore the tree. Raises Conflict as `_should_keep` does."""
+        """Return whether the tree's target is missing, may be replaced or isn't worth keeping.
+
+        Raises Conflict as `_should_keep` does.
+        """
         target = self._locate(tree)
         if not target.exists() or self._can_replace(tree, target):
             return True
         return not self._should_keep(tree, target)
 
     def _can_replace(self, tree: SavedTree, target: Path) -> bool:
+        """Return whether `replace` is set, the target is partly installed, or it is reserved."""
         is_unfinished = os.path.lexists(target / install.UNFINISHED_MARKER)
         return (
             self._request.replace
@@ -167,7 +178,9 @@ class FileRestorer:
     def _should_keep(self, tree: SavedTree, target: Path) -> bool:
         """Return whether the existing target is kept instead of restored.
 
-        Raises Conflict if it has data but awaits a restore, or has under half of the saved data.
+        A target with data is kept. One without data is kept only if it has the saved counts, awaits
+        no restore and isn't an unused empty directory. Raises Conflict if it has data but awaits a
+        restore, or is a directory with under half of the saved data.
         """
         scan = scan_tree(
             str(target), tree.get_exclusions(target, install.list_internal_entries(target))
@@ -186,7 +199,7 @@ class FileRestorer:
         return (scan.entries, scan.size_bytes) == self._measure(tree)
 
     def _measure(self, tree: SavedTree) -> tuple[int, int]:
-        """Return a saved tree's entries and bytes. A version 1 index doesn't have them."""
+        """Return a saved tree's entries and bytes; restic counts them for a version 1 index."""
         if self._index.version > 1:
             return tree.entries, tree.size_bytes
         files = list_files(self._session.restic, tree, is_recursive=True)
@@ -265,7 +278,10 @@ class FileRestorer:
                 send(warning=f"Warning: {explain_emptied(name, self._index.emptied[name])}")
 
     def _prepare(self, tree: SavedTree, staged: Path) -> Path:
-        """Create a fetched tree's volume and parent directories, and return its target path."""
+        """Create a fetched tree's volume and parent directories, and return its target path.
+
+        For a version 1 index, first records the parents' attributes from `staged` in the index.
+        """
         target = self._locate(tree)
         index = self._index
         if tree.volume:
@@ -283,7 +299,8 @@ class FileRestorer:
     def _install(self, tree: SavedTree, staged: Path) -> None:
         """Move a fetched tree into place, keep the replaced content, and mark the tree done.
 
-        Raises Conflict if the target is in use or may not be replaced.
+        Excluded files are carried over. A volume's previous content becomes a volume snapshot if
+        possible. Raises Conflict if the target is in use or may not be replaced.
         """
         is_replaced = is_within(str(self._locate(tree)), self._claimed)
         is_replaced = is_replaced or self._progress.is_reserved(make_item_name(tree))
@@ -334,7 +351,10 @@ class FileRestorer:
         return paths
 
     def _swap_volume(self, tree: SavedTree, staged: Path, target: Path) -> Path:
-        """Swap fetched files into a volume; return the path of the previous data's snapshot."""
+        """Swap fetched files into a volume, and keep the previous data as a volume snapshot.
+
+        Prints the snapshot's name, and returns the path of its data.
+        """
         snapshots = VolumeSnapshots(LocalVolume(tree.volume, "local", target, 0))
         name = make_replaced_name()
         draft = staged.with_name(name)
@@ -347,7 +367,11 @@ class FileRestorer:
         return directory / DATA_DIRECTORY
 
     def restore_target(self) -> None:
-        """Restore the requested volume, file or directory. Raises NotFound and Conflict."""
+        """Restore the requested volume, file or directory.
+
+        The request's `rename` is another volume's name, or a host path if it starts with "/".
+        Raises NotFound and Conflict.
+        """
         request = self._request
         saved = find_target(self._session.restic, self._index, request.target)
         tree = replace(saved.tree, volume=request.rename) if request.rename else saved.tree
@@ -364,7 +388,8 @@ class FileRestorer:
     def _restore_tree(self, tree: SavedTree, saved: SavedTree, name: str) -> None:
         """Restore the `saved` tree to the location of `tree`; `name` is used in errors.
 
-        Raises Conflict if the target is in use, or has data that may not be replaced.
+        If an earlier attempt restored it, only reports it. Raises Conflict if the target is in use,
+        or has data that may not be replaced.
         """
         target = self._locate(tree)
         if self._is_done(tree):
@@ -411,6 +436,7 @@ class FileRestorer:
             copies.add(target, part.path)
 
     def _is_effectively_empty(self, directory: Path) -> bool:
+        """Return whether the path is a directory with only internal entries, like `lost+found`."""
         internal = install.list_internal_entries(directory)
         return directory.is_dir() and all(str(entry) in internal for entry in directory.iterdir())
 
@@ -419,7 +445,11 @@ class FileRestorer:
         return any(not file.path and file.type == "dir" for file in files)
 
     def _restore_part(self, tree: SavedTree, saved: SavedTarget) -> None:
-        """Restore a file or directory in `tree`, together with its missing parent directories."""
+        """Restore a file or directory in `tree`, together with its missing parent directories.
+
+        Marks it done, reports it, and records problems for stale mounts. Warns if the `--as` volume
+        name looks like a file name.
+        """
         request = self._request
         *directories, name = saved.parts
         target = resolve_saved_path(str(self._locate(tree).joinpath(*directories))) / name
@@ -435,7 +465,11 @@ class FileRestorer:
             send(warning=f"To get a file instead of a volume, write --as ./{request.rename}")
 
     def _install_part(self, tree: SavedTree, saved: SavedTarget, target: Path) -> Path:
-        """Fetch a file or directory and move it to `target`; return the topmost new path."""
+        """Fetch a file or directory and move it to `target`; return the topmost new path.
+
+        Keeps the replaced content, and carries over its excluded files. Raises Conflict if the
+        target is in use, or exists without `replace`.
+        """
         request = self._request
         name = make_item_name(tree, saved.parts)
         if os.path.lexists(target) and not request.replace:

@@ -33,7 +33,10 @@ class RestoreProgress:
         self.resumed = {item.name: item for item in running.items}  # from earlier attempts
 
     def is_done(self, name: str, target: Path) -> bool:
-        """Return whether an earlier attempt of this restore has put the data at `target`."""
+        """Return whether an earlier attempt of this restore has put the data at `target`.
+
+        Unless the restore replaces data, a completed move is also recognized by the staged mtime.
+        """
         item = self.resumed.get(name)
         if item is None or not os.path.lexists(target):
             return False

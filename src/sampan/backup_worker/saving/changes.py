@@ -59,6 +59,10 @@ class FirstScan:
         self._busy_since_ns = time.time_ns() - _BUSY_WINDOW_NS
 
     def record_entry(self, path: str, file_stat: os.stat_result) -> None:
+        """Record the entry's signature, and its disk usage if it is a busy file.
+
+        A busy file is a regular file with a single link that changed in the last ten minutes.
+        """
         self.signatures[path] = compute_signature(file_stat)
         is_single_link_file = stat.S_ISREG(file_stat.st_mode) and file_stat.st_nlink == 1
         if is_single_link_file and file_stat.st_ctime_ns > self._busy_since_ns:
@@ -123,9 +127,10 @@ class ChangeCopy:
         *,
         skip_recent: bool = False,
     ) -> None:
-        """Sync the copy with the tree's changes since `first_pass`. Raises InsufficientDiskSpace.
+        """Sync the copy with the tree's changes since `first_pass`.
 
-        With `skip_recent`, recently copied entries are skipped.
+        With `skip_recent`, recently copied entries are skipped. Entries that can't be read are
+        omitted, and `finish` reports the first as the flaw. Raises InsufficientDiskSpace.
         """
         changes = self._find_changes(first_pass, check_abort)
         for path in sorted(self._copied.keys() - changes.keys(), reverse=True):
@@ -143,6 +148,7 @@ class ChangeCopy:
                 self._omit(path, file_stat, error)
 
     def _is_fresh(self, path: str, file_stat: os.stat_result) -> bool:
+        """Return whether the entry was copied within `_FRESH_FOR_S` and not replaced since."""
         old = self._copied.get(path)
         if old is None or time.monotonic() > old.fresh_until_s:
             return False
@@ -151,7 +157,11 @@ class ChangeCopy:
     def _find_changes(
         self, first_pass: ResticBackupResult, check_abort: AbortCheck
     ) -> dict[str, os.stat_result]:
-        """Scan the tree; return the entries missing from restic's snapshot, and their parents."""
+        """Scan the tree; return the entries that differ from restic's snapshot, and their parents.
+
+        Includes all hard links of a changed file, and no sockets. Stores the scan and the changed
+        directories' listings for `finish`.
+        """
         root = self.tree.stored
         signatures = self._first_scan.signatures
         changed: dict[str, os.stat_result] = {}
@@ -189,6 +199,7 @@ class ChangeCopy:
         return changed
 
     def _locate(self, path: str) -> Path:
+        """Return the path of an entry's copy."""
         return Path(f"{self.directory}/{CHANGED_FILES}{path.removeprefix(self.tree.stored)}")
 
     def _remove(self, path: str) -> None:
@@ -221,7 +232,11 @@ class ChangeCopy:
         links: dict[tuple[int, int], Path],
         check_abort: AbortCheck,
     ) -> None:
-        """Create or refresh an entry's copy; `links` tracks inodes to preserve hard links."""
+        """Create or refresh an entry's copy; `links` tracks inodes to preserve hard links.
+
+        Skips an entry that is known to be unchanged. Attributes are only recorded here; `finish`
+        writes them.
+        """
         copy = self._locate(path)
         old = self._copied.get(path)
         is_file = stat.S_ISREG(file_stat.st_mode)
@@ -267,7 +282,7 @@ class ChangeCopy:
 
 
 def _can_update_in_place(old: os.stat_result, new: os.stat_result) -> bool:
-    """Return whether the copy of an entry can be updated in place."""
+    """Return whether both are directories, or files with the same inode and link count."""
     if stat.S_ISDIR(old.st_mode) and stat.S_ISDIR(new.st_mode):
         return True
     are_files = stat.S_ISREG(old.st_mode) and stat.S_ISREG(new.st_mode)
@@ -277,7 +292,7 @@ def _can_update_in_place(old: os.stat_result, new: os.stat_result) -> bool:
 def _copy_file(source: Path, copy: Path, check_abort: AbortCheck) -> None:
     """Clone a regular file, or else write what differs into its copy.
 
-    Raises InsufficientDiskSpace.
+    Raises InsufficientDiskSpace, and FileNotFoundError if the source is no longer a regular file.
     """
     with ExitStack() as stack:
         path_fd = os.open(source, os.O_PATH | os.O_NOFOLLOW)
@@ -299,7 +314,10 @@ def _copy_file(source: Path, copy: Path, check_abort: AbortCheck) -> None:
 def _write_differences(
     reader: int, writer: int, file_stat: os.stat_result, directory: Path, check_abort: AbortCheck
 ) -> None:
-    """Write the blocks that differ into a file of the same size. Holes in both are skipped."""
+    """Write the blocks that differ into a file of the same size; skip the holes in both.
+
+    Raises InsufficientDiskSpace if that would use the reserve of the disk that has `directory`.
+    """
     allocated_bytes = os.fstat(writer).st_blocks * 512
     spare_bytes = measure_spare_bytes(directory)
     needed_bytes = file_stat.st_blocks * 512 - allocated_bytes
@@ -311,7 +329,7 @@ def _write_differences(
     while position < file_stat.st_size:
         if position % (_BLOCK_BYTES << 7) == 0:
             check_abort()
-            # It was compressed.
+            # The copy of a compressed file may need more space than its block count says.
             if position and needed_bytes > 0 and measure_spare_bytes(directory) < 0:
                 raise InsufficientDiskSpace("its changing files don't fit into the data root")
         new = os.pread(reader, min(_BLOCK_BYTES, file_stat.st_size - position), position)

@@ -127,7 +127,11 @@ class SourceHistory:
         return {disk for record in self._records.values() for disk in record.disks}
 
     def find_emptied(self, trees: Sequence[SavedTree], backups: Collection[str]) -> dict[str, str]:
-        """Map each source that has lost 90% of its files to the backup that still has them."""
+        """Map each source that has lost its content to the backup that still has it.
+
+        Such a source is missing, empty, or has lost over 90% of its files. Only sources whose
+        recorded backup had data and is among `backups` count.
+        """
         by_path = _index_trees_by_path(trees)
         emptied = {}
         for source in self._sources:
@@ -147,7 +151,11 @@ class SourceHistory:
         incomplete: Collection[str],
         dropped: Collection[str],
     ) -> None:
-        """Write a new backup's sources to places.json; `incomplete` ones keep their record."""
+        """Write a new backup's sources to places.json; `incomplete` ones keep their record.
+
+        Records of former sources are deleted, unless they have disks or are in `dropped`, which
+        marks them as dropped.
+        """
         by_path = _index_trees_by_path(trees)
         mount_points = list_mounts_below(Path("/"))
         for source in self._sources:
@@ -173,6 +181,7 @@ class SourceHistory:
 
 
 def _index_trees_by_path(trees: Sequence[SavedTree]) -> dict[str, SavedTree]:
+    """Return the trees and their nested trees by path."""
     return {part.path: part for tree in trees for part in (*tree.inner, tree)}
 
 

@@ -27,7 +27,10 @@ def list_plan(
     directory: Path,
     confirmed: Collection[str],
 ) -> list[dict[str, object]]:
-    """Return a row for each source, and send the warnings. `directory` is the backup directory."""
+    """Return a row for each source and engine file, and send the warnings.
+
+    Scans the sources, excluded ones too, for their sizes. `directory` is the backup directory.
+    """
     sources = list_sources(engine, settings)
     running = [user for user in engine.users if user.is_running]
     measured = []
@@ -50,6 +53,7 @@ def list_plan(
 
 
 def _warn_about_long_pause(tree: SavedTree, busy_bytes: int, directory: Path) -> None:
+    """Warn if the tree's busy files can be neither copied nor reflinked into `directory`."""
     spare_bytes = max(measure_spare_bytes(directory), 0)
     if busy_bytes >= spare_bytes and not can_reflink(tree, directory):
         send(
@@ -60,6 +64,11 @@ def _warn_about_long_pause(tree: SavedTree, busy_bytes: int, directory: Path) ->
 
 
 def _make_row(source: DataSource, tree: SavedTree | None, loss: str) -> dict[str, object]:
+    """Return a row with `Name`, `Size`, `Users`, `LeftOut`, `Lack` and `Excluded`.
+
+    A `loss` is shown as `Lack` and overrides `LeftOut`. A source that is left out has neither
+    `Lack` nor `Excluded`.
+    """
     excluded = list(source.excluded)
     if tree and tree.entries > 1:
         excluded += [f"{source.path}/{pattern}" for pattern in source.patterns]

@@ -67,7 +67,8 @@ class TreeReader:
     def save(self, groups: Sequence[SavedGroup], parent: str) -> None:
         """Save all trees; `parent` is the first snapshot of the last backup, or "".
 
-        Removes the trees that weren't saved from their groups.
+        A failure after the first pass sets the affected trees' `flaw` instead of raising. Removes
+        the trees that weren't saved from their groups.
         """
         trees = [tree for group in groups for tree in group.trees]
         options = ["--tag=sampan=files", *([f"--parent={parent}"] if parent else [])]
@@ -90,7 +91,11 @@ class TreeReader:
             group.trees = [tree for tree in group.trees if tree.entries and tree.snapshot]
 
     def _choose_skipped(self, trees: list[SavedTree]) -> dict[str, SavedTree]:
-        """Map the large files that will change again to their trees, as far as their copies fit."""
+        """Map the large files that will change again to their trees, as far as their copies fit.
+
+        Only trees with a running writer count. Copies may take half of the spare disk space, and at
+        most `_MAX_SKIPPED_FILES` are returned.
+        """
         work_dir = self._session.work
         spare_bytes = measure_spare_bytes(work_dir) // 2  # the rest is for unforeseen changes
         skipped: dict[str, SavedTree] = {}
@@ -141,9 +146,10 @@ class TreeReader:
         return tree.path in self._written or has_missing_entries or rescan(tree)
 
     def _capture_consistent_state(self, group: SavedGroup, trees: list[SavedTree]) -> None:
-        """Capture a consistent state of the trees.
+        """Capture a consistent state of the trees by copying their changes.
 
-        If copies of the changes don't fit on disk, restic reads the trees during the pause.
+        If the copies don't fit on disk, frees the space of the other groups' copies and retries. If
+        they still don't fit, warns, and restic reads the trees during the pause.
         """
         try:
             self._copy_changes(group, trees)
@@ -159,9 +165,10 @@ class TreeReader:
                 self._save_during_pause(trees, pause)
 
     def _copy_changes(self, group: SavedGroup, trees: list[SavedTree]) -> None:
-        """Copy the changes, with a final pass in a pause.
+        """Copy the changes, with a final pass in a pause, and queue the copies for `_save_copies`.
 
-        A failed pause sets each tree's `flaw`.
+        A failed pause sets each tree's `flaw`. Any exception, such as InsufficientDiskSpace,
+        removes the copies.
         """
         copies = [self._take_copy(tree) for tree in trees]
         try:
@@ -194,7 +201,11 @@ class TreeReader:
         return ""
 
     def _save_copies(self) -> None:
-        """Back up the finished copies and remove them. A failure sets each tree's `flaw`."""
+        """Back up the finished copies as one snapshot, and remove them.
+
+        Adds the snapshot to `parts` and to each tree's `snapshot` and `changes`. A failure sets
+        each tree's `flaw`.
+        """
         copies = self._copies
         self._copies = []
         if not copies:
@@ -222,7 +233,10 @@ class TreeReader:
                 _record_missing_entries(tree, tree.entries - missing)
 
     def _save_during_pause(self, trees: list[SavedTree], pause: WriterPause) -> None:
-        """Back up the trees directly while their writers are paused."""
+        """Rescan the trees and back them up directly, while their writers are paused.
+
+        Sets each tree's `entries` to the saved count, and its `flaw` if restic missed entries.
+        """
         for tree in trees:
             rescan(tree, pause.check_deadline)
         options = ["--tag=sampan=moment", f"--parent={self._first_pass.snapshot}"]
@@ -241,7 +255,11 @@ class TreeReader:
         skipped: Collection[str] = (),
         pause: WriterPause | None = None,
     ) -> ResticBackupResult:
-        """Back up the trees directly, and set each tree's `snapshot` and `flaw`."""
+        """Back up the trees without the `skipped` paths, and set each tree's `snapshot` and `flaw`.
+
+        Omits trees that don't exist; if none is left, returns an empty result. Adds the snapshot to
+        `parts`. Raises Unavailable if restic fails, or stalls in or outlasts the `pause`.
+        """
         trees = [tree for tree in trees if tree.entries and os.path.lexists(tree.stored)]
         if not trees:
             return ResticBackupResult()
@@ -272,4 +290,5 @@ def _record_missing_entries(tree: SavedTree, saved: int) -> None:
 
 
 def hash_text(text: str) -> str:
+    """Return the first 16 hex digits of the text's SHA-256 hash."""
     return hashlib.sha256(text.encode()).hexdigest()[:16]

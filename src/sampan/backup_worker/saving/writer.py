@@ -51,7 +51,7 @@ class BackupWriter:
     ) -> None:
         """Plan the backup: renew the swarm snapshot, scan the files, and wait for `snapshots`.
 
-        Raises Unsupported if this engine has a backup in a newer format.
+        Warns about omissions. Raises Unsupported if this engine has a backup in a newer format.
         """
         self._session = session
         self._restic = session.restic
@@ -102,11 +102,15 @@ class BackupWriter:
         }
 
     def save(self) -> JobOutcome:
-        """Make the backup and apply retention. Partial failures go to the session's problems."""
+        """Make the backup, update the source history and apply retention.
+
+        Images that an earlier backup has are reused. Partial failures go to the session's problems,
+        and make the outcome incomplete if they precede the commit.
+        """
         session = self._session
         index = self._index
         dumps = self._plan_dumps()
-        # By `restic rewrite`.
+        # Reuse only the image snapshots that `restic rewrite` can't have changed.
         untouched = [part for part in self._committed_parts if not part.original]
         saved_images = {part.tag_values.get("image", ""): part.short_id for part in untouched}
         self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - saved_images.keys())
@@ -133,6 +137,7 @@ class BackupWriter:
         return outcome
 
     def _plan_dumps(self) -> dict[str, PlannedDump]:
+        """Return by name the dumps of the running containers and tasks that have a dump label."""
         dumps = dict(self._ephemeral_dumps)
         for name, container in self._containers.items():
             label = read_labels(container.Request.Labels).get(BACKUP_DUMP)
@@ -215,7 +220,11 @@ class BackupWriter:
             self._containers = others | {container.Name: container for container in exported}
 
     def _finalize(self) -> JobOutcome:
-        """Record unsaved data as problems, finalize the index's definitions, return the outcome."""
+        """Record unsaved data as problems, finalize the index, and return the outcome.
+
+        Flawed trees, unmounted SQLite logs and unfinished restores are problems too. Warns about
+        emptied sources, and about paths that no container uses any more.
+        """
         index = self._index
         problems = self._session.problems
         lost = self._record_losses()
@@ -295,7 +304,10 @@ class BackupWriter:
                     self._session.problems[title] = reason
 
     def _record_losses(self) -> dict[str, str]:
-        """Record emptied and lost sources in the index; map each lost source to the reason."""
+        """Record emptied and lost sources in the index; map each lost source to the reason.
+
+        A lost source's tree gets a `flaw`, and each emptied source a warning.
+        """
         index = self._index
         lost = self._source_history.find_lost(fetch_engine_data(self._session.client))
         for source in self._sources:
@@ -311,7 +323,8 @@ class BackupWriter:
     def _commit(self, outcome: JobOutcome) -> ResticSnapshot:
         """Save the index, which commits the backup, and send a summary.
 
-        Returns the index's snapshot as restic would list it.
+        First adds the problems and the settings, without repository, key and credentials, to the
+        index. Returns the index's snapshot as restic would list it.
         """
         index = self._index
         problems = self._session.problems

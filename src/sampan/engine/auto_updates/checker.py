@@ -121,6 +121,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return make_subject_key(name, watched.reference) if name else watched.subject
 
     async def save(self, watched: WatchedContainer) -> None:
+        """Store the subject's history, after setting its `group` from `watched`."""
         async with self._save_lock:
             history = self.get_history(watched)
             history.group = watched.group
@@ -158,10 +159,11 @@ class ReleaseChecker(Collaborator, kw_only=True):
     async def check(
         self, watched: WatchedContainer, cache: RegistryCache
     ) -> tuple[Sighting | None, str]:
-        """Query the registry; return the next release and why it must wait.
+        """Query the registry or `cache`; return the next release and why it must wait.
 
-        Saves the history, bans a rolled back release, and completes a pending move of the local
-        tag.
+        Without a release, the text is the status or advice about the rule. Records the sighting,
+        forgets the releases before the running one, and saves the history. Also bans a rolled back
+        release, and completes a pending move of the local tag.
         """
         history = self.get_history(watched)
         other_platform = frozenset(history.list_banned(BanCause.NO_PLATFORM))
@@ -202,7 +204,11 @@ class ReleaseChecker(Collaborator, kw_only=True):
     async def _query_registry(
         self, watched: WatchedContainer, other_platform: Collection[Digest]
     ) -> RegistryResult:
-        """Query the newest release that the rule allows, skipping `other_platform` digests."""
+        """Query the newest release that the rule allows, skipping `other_platform` digests.
+
+        The lowest allowed tag is never skipped. If a tag pattern matches no other tag, the result
+        has advice.
+        """
         reference = watched.reference
         credentials = await self._read_credentials(reference)
         current_tag = reference.tag or ""
@@ -279,7 +285,11 @@ class ReleaseChecker(Collaborator, kw_only=True):
             await self.save(member)
 
     async def pull(self, watched: WatchedContainer, release: Sighting) -> Image:
-        """Pull a release for the container's platform; forget it if the registry has lost it."""
+        """Pull a release by digest for the container's platform, and return the image.
+
+        Re-raises registry errors: a 429 also starts a backoff, and ManifestMissing drops the
+        sighting.
+        """
         current = await self.workers.run(self.images.get, watched.container.image_id)
         platform = current.spec.platform
         pinned = watched.reference.without_tag().with_digest(release.digest)
@@ -297,6 +307,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return await self.workers.run(self.images.resolve, str(pinned), platform)
 
     async def pull_named(self, name: Reference, platform: Platform | None = None) -> None:
+        """Pull an image with the engine's stored login, and discard the progress."""
         credentials = await self._read_credentials(name)
         steps = self.puller.pull_reference(name, platform=platform, credentials=credentials)
         async with aclosing(steps):

@@ -26,6 +26,7 @@ class UpdateErrorKind(Enum):
 
 
 def classify_error(error: SampanError) -> UpdateErrorKind:
+    """Return how an update treats the error; errors of an unknown type are LASTING."""
     match error:
         case NoSuchContainer() | RemovalInProgress() | AlreadyReplacing() | ChangeCancelled():
             return UpdateErrorKind.OVERTAKEN
@@ -44,7 +45,7 @@ def classify_error(error: SampanError) -> UpdateErrorKind:
 
 
 def is_problem(kind: UpdateErrorKind, duration_s: float) -> bool:
-    """Return whether an error that has lasted this long is an open problem for the owner."""
+    """Return whether to report the error: if LASTING, or PASSING for `TRANSIENT_GRACE_S`."""
     return kind is UpdateErrorKind.LASTING or (
         kind is UpdateErrorKind.PASSING and duration_s >= TRANSIENT_GRACE_S
     )

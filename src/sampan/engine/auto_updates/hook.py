@@ -30,6 +30,7 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     @property
     def url(self) -> str:
+        """The webhook's URL, with this machine's hostname instead of a wildcard address."""
         host, _, port = self.address.rpartition(":")
         if host in {"0.0.0.0", "[::]"}:
             host = socket.gethostname()
@@ -116,6 +117,7 @@ class UpdateHook:
             self.close()
 
     def close(self) -> None:
+        """Stop listening, but keep the stored settings. Idempotent."""
         if self._listener is not None:
             self._listener.close()
         self._listener = None
@@ -136,7 +138,11 @@ class UpdateHook:
         return handler
 
     async def _handle_request(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Verify a delivery's HMAC signature, and call `on_push` with its repository."""
+        """Verify a delivery's HMAC signature, and call `on_push` with its repository.
+
+        Responds 202 with the affected containers, 403 for a wrong signature, 400 for a bad body,
+        and 404 for anything but `POST /updates`.
+        """
         if (request.method, request.path) != ("POST", HOOK_PATH) or self._settings is None:
             return _make_response(404, "page not found")
         key = self._settings.secret.encode()
@@ -159,6 +165,7 @@ class UpdateHook:
 
 
 def _make_response(status: int, text: str) -> web.Response:
+    """Return a one-line text response that closes the connection."""
     response = web.Response(status=status, text=f"{text}\n")
     response.force_close()
     return response

@@ -75,9 +75,9 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
     async def install(self, subjects: Sequence[WatchedContainer], release: PulledRelease) -> None:
         """Update the running containers of one group, after any other change of their project.
 
-        Raises ReplaceFailed or MigrationFailed if the release is bad. Raises Unavailable or
-        Conflict if a paused container, a running migration or a stopped dependency prevents the
-        update.
+        Does nothing if none is still serving. Raises ReplaceFailed or MigrationFailed if the
+        release is bad; a failed migration's container is reverted. Raises Unavailable or Conflict
+        if a paused container, a running migration or a stopped dependency prevents the update.
         """
         first = subjects[0]
         key = first.container.history_key
@@ -118,7 +118,11 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
     async def _wait_for_change(
         self, run: ChangeRun, members: Sequence[Container], release: PulledRelease
     ) -> None:
-        """Wait for the change. The tag moves at the first switch, because an `up` may be next."""
+        """Wait for the change, and raise its error if it fails.
+
+        Calls `release.on_switch` at the first switch, because an `up` may be next, and ignores its
+        errors.
+        """
         is_switched = False
         async for _ in run.follow():
             current = [self.registry.find(member.name) for member in members]
@@ -137,7 +141,11 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
         old_definitions: Sequence[ContainerDefinition],
         release: PulledRelease,
     ) -> DeployTarget:
-        """Return the target: the services in start order, then restarted dependents, and jobs."""
+        """Return the target: the services in start order, then restarted dependents, and jobs.
+
+        Each service depends on all earlier ones. The target is atomic if an updated container has
+        `on-failure=rollback`.
+        """
         replicas: dict[str, list[ContainerDefinition]] = {}
         for old_definition in old_definitions:
             replicas.setdefault(get_service(self.registry.get(old_definition.Id)), []).append(
@@ -186,6 +194,11 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
         old_definitions: Sequence[ContainerDefinition],
         release: PulledRelease,
     ) -> TargetService:
+        """Return the target of one service's replicas, each with a template for the release.
+
+        A replica with another image is replaced, or recreated if it is a migration. One with the
+        release's image is kept, or started if it failed or never ran.
+        """
         replicas = [self.registry.get(old_definition.Id) for old_definition in old_definitions]
         policy = read_policy(replicas[0].control_labels)
         is_migration = project.is_awaited(replicas[0])
@@ -214,7 +227,11 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
     async def _make_template(
         self, old_definition: ContainerDefinition, release: PulledRelease
     ) -> ContainerTemplate:
-        """Return the container's definition as a template that uses the release's image."""
+        """Return the container's definition as a template that uses the release's image and tag.
+
+        Keeps the volumes that only the old image declares. Compose's image label is updated only if
+        the tag is still that of the Compose file.
+        """
         request = old_definition.Request
         image = await self.workers.run(self.replacer.creator.images.get, release.image_id)
         declared = image.spec.config.Volumes or {}
@@ -241,7 +258,10 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
         old_definitions: Sequence[ContainerDefinition],
         dependent: Container,
     ) -> MigrationFailed:
-        """Report a failed migration, and replace its container so that `up` doesn't run it."""
+        """Recreate a failed migration with its old image, so that `up` doesn't run the new one.
+
+        Records an `update_failed` note on `dependent`, and returns the error to raise.
+        """
         failure = MigrationFailed(migration)
         attributes = {"image": migration.image_name, "image_id": migration.image_id}
         attributes |= {"reason": failure.message, "data": "may have been changed by the migration"}
@@ -275,10 +295,12 @@ def list_dependents_to_restart(
 
 
 def _is_serving(container: Container) -> bool:
+    """Return whether the container is running, not paused, and not part of a replacement."""
     return container.state.running and not (container.state.paused or container.succession)
 
 
 def _make_dependency(service: TargetService) -> TargetDependency:
+    """Return a dependency on the service; for a migration, on its completion."""
     dependency = TargetDependency(Service=service.Name)
     return replace(dependency, Condition=COMPLETED_CONDITION) if service.IsMigration else dependency
 

@@ -42,7 +42,11 @@ class ReleaseFetcher:
         self._pages: dict[str, dict[str, ListPage]] = {}  # by repository and URL
 
     async def fetch_digest(self, reference: Reference, credentials: Credentials) -> Digest:
-        """Return the digest that the reference's tag has now, at the first mirror that has it."""
+        """Return the digest that the reference's tag has now, at the first mirror that has it.
+
+        Falls back to GET if HEAD gives no digest. Raises Unavailable during a backoff or on a
+        timeout, and the registry's errors.
+        """
         tag = reference.tag or ""
         async with self._guard_request(reference):
             sources = self._registries.iter_repositories(
@@ -58,7 +62,10 @@ class ReleaseFetcher:
         raise AssertionError("a domain without endpoints")
 
     async def fetch_tags(self, reference: Reference, credentials: Credentials) -> list[str]:
-        """Return all tags of the reference's repository. The timeout applies to each page."""
+        """Return all tags of the reference's repository, and cache the pages that have an ETag.
+
+        The timeout applies to each page. Raises as `fetch_digest` does.
+        """
         pages: dict[str, ListPage] = {}
 
         def on_page(url: str, page: ListPage) -> None:
@@ -78,7 +85,10 @@ class ReleaseFetcher:
 
     @asynccontextmanager
     async def _guard_request(self, reference: Reference) -> AsyncIterator[asyncio.Timeout]:
-        """Translate registry errors; raise Unavailable during a backoff or on a timeout."""
+        """Translate registry errors, and start a backoff after a 429 response.
+
+        Raises Unavailable during a backoff or after `RESPONSE_TIMEOUT_S`.
+        """
         domain = reference.domain
         remaining_s = self._backoffs.get(domain, _Backoff()).end_s - self._clock()
         if remaining_s > 0:
@@ -108,7 +118,10 @@ class ReleaseFetcher:
 
 
 def read_credentials(file: Path, domain: str) -> Credentials:
-    """Return a registry's login from a client's config.json; anonymous without one. Blocks."""
+    """Return a registry's login from a client's config.json; anonymous without one.
+
+    Blocks. Raises InvalidArgument if the file is unreadable or malformed.
+    """
     try:
         return keychain.select_credentials(keychain.parse_config_file(file.read_bytes()), domain)
     except FileNotFoundError:

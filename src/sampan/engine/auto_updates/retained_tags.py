@@ -40,7 +40,11 @@ class RetainedTags(ContainerFeature, kw_only=True):
             self._retained[key] = msgspec.json.decode(body, type=_RetainedTag)
 
     def track_container(self, container: Container) -> None:
-        """Store the image of a service's newest container if auto-updated, or else forget it."""
+        """Store the image of a service's newest container if auto-updated, or else forget it.
+
+        Writes in the background. Ignores containers outside projects, and kinds that aren't
+        updated.
+        """
         labels = container.explicit_labels
         if not (container.project and container.kind.is_updated):
             return
@@ -65,7 +69,8 @@ class RetainedTags(ContainerFeature, kw_only=True):
     async def adapt_request(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
         """Return the request with its service's retained image, and any warning.
 
-        Pulls that image if it was removed, and raises Conflict if the pull fails.
+        The request is unchanged if there is none, or if the service's rule no longer allows that
+        image. Pulls the image if it was removed, and raises Conflict if the pull fails.
         """
         labels = request.Labels or {}
         service = labels.get(SERVICE_LABEL, "")

@@ -69,7 +69,11 @@ def parse_interval_ns(text: str) -> int:
 
 
 def is_window_open(window: str, minute: int) -> bool:
-    """Return whether a minute of the day is in the window; "" is always. Raises InvalidArgument."""
+    """Return whether a minute of the day is in the window `HH:MM-HH:MM`; "" is always open.
+
+    The end is exclusive, and the window may span midnight. Raises InvalidArgument if it is
+    malformed or has no length.
+    """
     if not window:
         return True
     match = WINDOW.fullmatch(window)
@@ -94,7 +98,8 @@ def add_newest(
 ) -> list[Sighting]:
     """Add the newest release, and drop withdrawn ones: tags not in `tags`, and reverted pushes.
 
-    A cooldown restarts if a wrong clock has dated its start in the future.
+    A release that was seen before keeps its `first_ns`, and later sightings are dropped. A cooldown
+    restarts if a wrong clock has dated its start in the future.
     """
     now_ns = newest.last_ns
     retained: list[Sighting] = []
@@ -114,7 +119,8 @@ def list_newer(
 ) -> list[Sighting]:
     """Return the releases that came after a container's image, which has the digests `running`.
 
-    If that image was never sighted, only releases seen since the container's creation are newer.
+    If that image was never sighted, returns the releases seen since the container's creation, and
+    always the newest.
     """
     positions = [
         position for position, sighting in enumerate(sightings) if sighting.digest in running
@@ -130,7 +136,8 @@ def choose_release(
 ) -> tuple[Sighting | None, str]:
     """Return a release and the reason not to install it, which is "" if it is due now.
 
-    The release is the newest whose cooldown has passed, or else the next candidate, or None.
+    The release is the newest unbanned one whose cooldown has passed, or else the oldest that waits,
+    or else the newest banned one, or None ("up to date").
     """
     untried = [release for release in newer if release.digest not in failures]
     for release in reversed(untried):
@@ -145,7 +152,7 @@ def choose_release(
 
 
 def _format_remaining(remaining_ns: int) -> str:
-    """Format a time in days, hours and minutes, rounded up."""
+    """Format a duration like `1d2h5m`, rounded up to minutes and without zero parts."""
     minutes = (remaining_ns + UNITS_NS["m"] - 1) // UNITS_NS["m"]
     parts = {"d": minutes // 1440, "h": minutes // 60 % 24, "m": minutes % 60}
     return "".join(f"{count}{unit}" for unit, count in parts.items() if count)

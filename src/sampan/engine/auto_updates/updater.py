@@ -82,7 +82,11 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     _loaded: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def run(self) -> None:
-        """Load the histories, then check the subjects whenever they are due."""
+        """Load the histories, then check the subjects whenever they are due.
+
+        Runs until cancelled. First follows missed renames, and starts replicas that an interrupted
+        update left stopped.
+        """
         await self.checker.load()
         for watched in self._list_watched():
             await self.checker.follow_missed_rename(watched)
@@ -146,10 +150,10 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         return list(findings.values())
 
     async def list_statuses(self, *, query_registries: bool = True) -> list[UpdateRow]:
-        """Return the update status of each labelled container.
+        """Return the update status of each labelled container, sorted by name.
 
         With `query_registries`, queries the registries and stores the results; otherwise uses the
-        last results.
+        last results. Installs nothing.
         """
         await self._loaded.wait()
         cache: RegistryCache | None = {} if query_registries else None
@@ -167,6 +171,10 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         return sorted(rows, key=lambda row: row.name)
 
     async def _describe(self, container: Container, cache: RegistryCache | None) -> UpdateRow:
+        """Return the container's row; query the registry unless `cache` is None.
+
+        A SampanError becomes the status "error: ...".
+        """
         make_row = partial(
             UpdateRow, container.name, container.image_name, container.control_labels[UPDATE]
         )
@@ -194,14 +202,18 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         return None, f"error: {subject_error.message}" if subject_error else status
 
     def _explain_due(self, watched: WatchedContainer) -> str:
-        """Return the status text for a container that only waits for its next check."""
+        """Return "updates in Nm", counting to the next check, plus the last attempt's error."""
         due_ns = self.checker.get_history(watched).checked_ns + self.settings().interval_ns
         minutes = max(0, due_ns - gotime.now_ns()) // (60 * NANOS) + 1
         error = self._errors.get(watched.container.id)
         return f"updates in {minutes}m" + (f"; the last attempt: {error}" if error else "")
 
     def _explain_wait(self, watched: WatchedContainer) -> str:
-        """Return why a container can't be updated at this moment; "" if it can."""
+        """Return why a container can't be updated at this moment; "" if it can.
+
+        It may be changing, a migration, paused, stopped, or outside its window in local time. An
+        update that has begun ignores the window.
+        """
         container = watched.container
         if self.installer.is_changing(container):
             return "updating"
@@ -217,6 +229,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     # --- groups -----------------------------------------------------------------------------------
 
     def _list_labelled(self) -> list[Container]:
+        """Return the visible containers with the update label; only those store their request."""
         return [container for container in self.registry.list() if container.request]
 
     def _list_watched(self) -> list[WatchedContainer]:
@@ -233,7 +246,11 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         return read_watched(container, self.settings().window)
 
     def _start_due_checks(self) -> None:
-        """Start a background check for each idle group in which a container is due."""
+        """Start a background check for each idle group in which a container is due.
+
+        Leaves out containers that must wait. Marks the group active, sets its members' check time,
+        and clears their pending pushes.
+        """
         now_ns = gotime.now_ns()
         groups: dict[str, list[WatchedContainer]] = {}
         busy = set(self._active)
@@ -252,12 +269,16 @@ class ImageUpdater(ContainerOperation, kw_only=True):
             self.background.spawn(self._process_group(group, members), what=f"update {group}")
 
     def _is_due(self, watched: WatchedContainer, now_ns: int) -> bool:
+        """Return whether a push arrived, the interval has passed, or an update is unfinished."""
         history = self.checker.get_history(watched)
         is_recent = 0 <= now_ns - history.checked_ns < self.settings().interval_ns
         return watched.subject in self._pushed or not is_recent or bool(history.begun_ns)
 
     async def _process_group(self, group: str, members: list[WatchedContainer]) -> None:
-        """Check a group and install its releases; check again if a push arrived meanwhile."""
+        """Check a group and install its releases; check again if a push arrived meanwhile.
+
+        Records each SampanError instead of raising it, and always marks the group idle afterwards.
+        """
         try:
             with caused_by(AUTOMATIC_UPDATE):
                 for release, targets in await self._choose_releases(members):
@@ -287,7 +308,10 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     async def _check(
         self, watched: WatchedContainer, cache: RegistryCache
     ) -> tuple[Sighting | None, str]:
-        """Query the registry, and clear the errors that its response resolves."""
+        """Return the next release and why it must wait, and clear the resolved errors.
+
+        Queries the registry unless `cache` has the result.
+        """
         release, wait_reason = await self.checker.check(watched, cache)
         history = self.checker.get_history(watched)
         if wait_reason or (history.fault and history.fault.step == CHECK_STEP):
@@ -318,7 +342,11 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     async def _handle_failure(
         self, watched: WatchedContainer, step: str, error: SampanError
     ) -> None:
-        """Schedule a retry for a transient error, and record a persistent one as a problem."""
+        """Record an error by its kind; one that a user's action caused is only logged.
+
+        An error that was already reported clears the subject's problem. A transient error schedules
+        an early retry. A lasting error, or a transient one after a day, is stored as a problem.
+        """
         kind = failures.classify_error(error)
         if kind is UpdateErrorKind.OVERTAKEN:
             log.info(fields("update.overtaken", name=watched.container.name, why=error.message))
@@ -341,7 +369,10 @@ class ImageUpdater(ContainerOperation, kw_only=True):
             await self.checker.set_error(member, None)
 
     def _record_last_error(self, container: Container, error: SampanError) -> None:
-        """Keep a container's last error for `sampan updates`, and log it if it is new."""
+        """Keep a container's last error for `sampan updates`, and log it if it is new.
+
+        Also forgets the errors of removed containers.
+        """
         if self._errors.get(container.id) != error.message:
             log.warning(fields("update.not_possible", name=container.name, why=error.message))
         self._errors[container.id] = error.message
@@ -352,10 +383,11 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     # --- one release ------------------------------------------------------------------------------
 
     async def _update(self, members: list[WatchedContainer], release: Sighting) -> None:
-        """Pull a release and install it.
+        """Pull a release and install it; the members show as "updating" meanwhile.
 
-        Bans a release that has no image for this platform. If the installation fails, bans the
-        release unless the disk was full, publishes `auto_update_failed`, and re-raises.
+        Bans a release that has no image for this platform, and requests another check. If the
+        installation fails, bans the release unless the disk was full, publishes
+        `auto_update_failed`, and re-raises.
         """
         names = {member.container.name for member in members}
         self._updating.update(names)
@@ -381,7 +413,11 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     async def _install(
         self, members: list[WatchedContainer], release: Sighting, image_id: Digest
     ) -> None:
-        """Record the pending update in the histories, and install it for members that are due."""
+        """Record the pending update in the histories, and install it for members that are due.
+
+        Skips members that already have the image or must wait. Moves the local tag at the first
+        switch, and logs `update.installed`.
+        """
         # A new digest may have the same image for this platform, and the pull may have outlasted
         # the window.
         due = [

@@ -41,7 +41,11 @@ def make_subject_key(service: str, reference: Reference) -> str:
 
 
 def read_watched(container: Container, default_window: str) -> WatchedContainer:
-    """Read a labelled container's image and rule. Raises InvalidArgument and Unsupported."""
+    """Read a labelled container's image and rule.
+
+    Raises InvalidArgument for invalid labels, and Unsupported for a task, a one-off container, or
+    an image given by ID or digest.
+    """
     labels = container.control_labels
     if not container.kind.is_updated:
         raise Unsupported("swarm tasks and one-off containers aren't updated")
@@ -55,7 +59,7 @@ def read_watched(container: Container, default_window: str) -> WatchedContainer:
 
 
 def _split_tag(image: str) -> tuple[str, str]:
-    """Split an image's name into repository and tag; a registry's port is no tag."""
+    """Split an image's name into repository and tag ("latest" by default); a port is no tag."""
     if ":" not in image.rpartition("/")[2]:
         return image, "latest"
     name, _, tag = image.rpartition(":")

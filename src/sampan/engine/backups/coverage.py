@@ -71,7 +71,10 @@ class BackupCoverage(Collaborator, kw_only=True):
     describe_server: Callable[[], ServerSetup] = ServerSetup
 
     async def describe_data(self) -> EngineData:
-        """Return the volumes and the users of data, without those of a restore test."""
+        """Return the volumes, the users of data (containers and jobs), and the server's setup.
+
+        Omits the objects of a restore test.
+        """
         volumes = await self.results.workers.run(self.volumes.store.list)
         containers = self.results.registry.list_all()
         data_users = self.results.claims.users
@@ -98,6 +101,7 @@ class BackupCoverage(Collaborator, kw_only=True):
         )
 
     async def _describe_job(self, job: JobDefinition) -> DataUser:
+        """Return the job as a data user that hasn't run, with its mounts' resolved paths."""
         mounts = list_job_mounts(job)
         uses = []
         for mount in mounts:
@@ -110,7 +114,11 @@ class BackupCoverage(Collaborator, kw_only=True):
         return _add_data_paths(user, uses)
 
     async def list_advice(self) -> list[Advice]:
-        """Return the advice that `status` shows about backups, other than unsaved data."""
+        """Return the advice that `status` shows about backups; [] without a repository.
+
+        It covers ignored dump labels, emptied sources, missing Compose files and paths that are no
+        longer saved, but not unsaved data.
+        """
         if not (await self.results.read_settings()).repository:
             return []
         engine = await self.describe_data()
@@ -134,9 +142,11 @@ class BackupCoverage(Collaborator, kw_only=True):
         return advice
 
     async def describe(self) -> BackupStatus:
-        """Return the status. Inspects each bind mount's source, but walks no tree.
+        """Return the status.
 
-        Raises Unavailable if a mounted directory doesn't respond.
+        Inspects each bind mount's source, but walks no tree. `unsaved` has the excluded sources,
+        and those that the last backup, if known, doesn't have. Raises Unavailable if a mounted
+        directory doesn't respond.
         """
         settings = await self.results.read_settings()
         state = self.results.state
@@ -175,6 +185,10 @@ class BackupCoverage(Collaborator, kw_only=True):
 
 
 def _describe_user(container: Container) -> DataUser:
+    """Return the container as a data user, without its resolved paths.
+
+    It has "long ended" if it exited over a day ago.
+    """
     has_dump = read_labels(container.labels).get(BACKUP_DUMP)
     return DataUser(
         container.display_name,

@@ -39,16 +39,21 @@ def _consume_component(remainder: tuple[str, ...], name: str) -> list[tuple[str,
 
 
 def is_matched(suffix: str, patterns: Iterable[str]) -> bool:
-    """Return whether one of a root's narrowed patterns matches a path's `suffix` below it."""
+    """Return whether a root's narrowed pattern matches a path's `suffix`, or a parent of it.
+
+    The root itself, with an empty suffix, never matches.
+    """
     return bool(suffix) and any(_compile(pattern).fullmatch(suffix) for pattern in patterns)
 
 
 @cache
 def _compile(pattern: str) -> re.Pattern[str]:
+    """Compile a pattern to match a path suffix with a leading slash, and everything below it."""
     return re.compile("".join(map(_translate, pattern.split("/"))) + "(?:/.*)?", re.DOTALL)
 
 
 def _translate(name: str) -> str:
+    """Return the regular expression for one pattern component, with its leading slash."""
     if name == _GLOBSTAR:
         return "(?:/[^/]+)*"
     return "/" + re.escape(name).replace(r"\*", "[^/]*").replace(r"\?", "[^/]")

@@ -25,9 +25,10 @@ class BackupPauses(Pauser, kw_only=True):
     async def hold(
         self, request: PauseRequest, ids: Collection[str]
     ) -> AsyncGenerator[bytes, None]:
-        """Pause the paths' writers and the containers `ids`, and yield a line with their PIDs.
+        """Pause the paths' writers and the containers `ids`, and yield a JSON line with their PIDs.
 
-        The pause lasts until the generator is closed or the time limit expires.
+        The pause lasts until the generator is closed or the time limit expires. After the limit,
+        the generator remains open, so that `explain_interrupted` can report the timeout.
         """
         locations = await self._locate(request.paths)
         try:
@@ -67,6 +68,7 @@ class BackupPauses(Pauser, kw_only=True):
         return sorted({user.display_name for user in users})
 
     async def _locate(self, paths: Sequence[str]) -> list[DataLocation]:
+        """Resolve the paths to data locations, omitting sockets."""
         locations = [await self.claims.users.resolve_source(path=path) for path in paths]
         return [location for location in locations if location]
 

@@ -36,7 +36,7 @@ def _is_inside(path: str, directories: Iterable[str]) -> bool:
 
 
 def list_compose_files(labels: Mapping[str, str]) -> list[str]:
-    """Return the Compose files with which a container was made, whether they exist or not."""
+    """Return the absolute paths of the container's Compose files, whether they exist or not."""
     files = labels.get(f"{PROJECT_LABEL}.config_files", "").split(",")
     return [file for file in files if file.startswith("/")]
 
@@ -53,7 +53,11 @@ class ProjectFileFinder:
         self._searched: dict[tuple[str, str], set[str]] = {}
 
     def list_files(self, directory: str, labels: Mapping[str, str]) -> list[str]:
-        """Return the existing project files in `directory` that a container was made from."""
+        """Return, sorted, the existing files from which a container of a project was made.
+
+        These are its Compose, environment and recorded files, and what the Compose files reference
+        relative to `directory`. Searches are cached.
+        """
         files = set(labels.get(f"{PROJECT_LABEL}.environment_file", "").split(","))
         with suppress(msgspec.DecodeError):
             recorded = labels.get(f"{PROJECT_LABEL}.sampan_files", "[]")
@@ -65,7 +69,11 @@ class ProjectFileFinder:
         return sorted(file for file in files if file.startswith("/") and os.path.isfile(file))
 
     def _search(self, root_file: str, project: str) -> set[str]:
-        """Return a Compose file, and the files that it references, recursively."""
+        """Return a Compose file, and the files that it references, recursively.
+
+        Only YAML files that look like Compose files are searched further. A file that containers
+        can write to contributes only paths inside `project`.
+        """
         files = {root_file}
         pending = [(root_file, project)]
         while pending:
@@ -94,7 +102,11 @@ def _read_text(file: str) -> str:
 
 
 def _list_referenced_files(text: str, directory: str) -> set[str]:
-    """Return `.env` and the existing files that the text mentions; variables match any value."""
+    """Return `.env` and the files that the text mentions, if they exist.
+
+    Variables match any value, but only in names of environment or YAML files. An absolute path
+    counts only inside `directory`, or if it ends in `.env`.
+    """
     referenced = set()
     for word in {".env", *_WORD.findall(_VARIABLE.sub("\0", text))}:
         if word.startswith("/") and not (word.endswith(".env") or _is_inside(word, [directory])):
@@ -127,7 +139,7 @@ def find_escaping_symlink(name: str, directories: Iterable[str]) -> str:
 
 
 def list_site_files(directory: str) -> list[str]:
-    """Return the names in the domains' directory."""
+    """Return the sorted names in the domains' directory; [] if it is unset or missing."""
     try:
         return sorted(path.name for path in Path(directory).iterdir()) if directory else []
     except (FileNotFoundError, NotADirectoryError):
@@ -135,7 +147,10 @@ def list_site_files(directory: str) -> list[str]:
 
 
 def is_site_file(name: str, labels: Mapping[str, str]) -> bool:
-    """Return whether a file is named after one of a container's domains."""
+    """Return whether a file's name, without its extension, is a served or redirected domain.
+
+    Returns False if the labels are invalid.
+    """
     try:
         served = [host for host, _ in parse_domains(labels.get(DOMAIN, ""))]
         redirected = normalize_hostnames(labels.get(DOMAIN_REDIRECT, "")).split(",")

@@ -20,6 +20,7 @@ class RestoreProblems:
         )
 
     async def list_advice(self) -> list[Advice]:
+        """Return a notice of the data still to come, while a client follows a running restore."""
         running = self._store.find_running()
         if not (running and running.blocked and self._runner.has_client):
             return []
@@ -27,7 +28,11 @@ class RestoreProblems:
         return [Advice(f"Backup {running.backup} is being restored; still to come: {titles}")]
 
     async def _list_findings(self) -> list[ProblemFinding]:
-        """Update the records' pending starts, then return a finding for an unfinished restore."""
+        """Update the records' pending starts, then return at most one finding.
+
+        It describes all failed and aborted restores, or else a running restore that has lost its
+        client, even if a client has attached since.
+        """
         await self._store.refresh_starts()
         running = self._store.find_running()
         findings = []
@@ -44,10 +49,12 @@ class RestoreProblems:
         return findings
 
     async def _dismiss(self, _subject: str) -> None:
+        """Forget the ended restores that block no container."""
         await self._store.forget_unblocked()
 
 
 def _describe_ended(record: RestoreRecord) -> str:
+    """Say that the restore failed or was aborted, with its unseen error and outstanding work."""
     text = f"{record.title} {'was aborted' if record.state == 'aborted' else 'failed'}"
     if record.unseen_error:
         text += f" ({record.unseen_error})"

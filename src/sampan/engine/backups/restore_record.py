@@ -40,10 +40,12 @@ class RestoreItem(Struct, frozen=True):
 
     @property
     def volume(self) -> str:
+        """The volume's name; "" for a host path."""
         return self.name.partition("/")[0]
 
     @property
     def title(self) -> str:
+        """The name for messages: the host path, `volume NAME` or `PATH in volume NAME`."""
         volume, _, path = self.name.partition("/")
         if not volume:
             return self.name
@@ -86,6 +88,7 @@ class RestoreRecord(Struct, frozen=True, kw_only=True):
 
     @property
     def is_open(self) -> bool:
+        """True while the restore runs, has outstanding work, or has an unseen error."""
         return self.state == "running" or bool(self.pending or self.starts or self.unseen_error)
 
     @property
@@ -148,13 +151,18 @@ def convert_legacy_state(state: BackupState) -> list[RestoreRecord]:
 
 
 def add_plan(record: RestoreRecord, plan: RestorePlan) -> RestoreRecord:
-    """Add a plan to a record. A resumed job plans again, without the items that are done."""
+    """Return the record with the plan's backup and starts, and with its items added.
+
+    A resumed job plans again, without the items that are done. Pending items keep their recorded
+    state.
+    """
     items = {item.name: item for item in [*record.items, *plan.items, *record.pending]}
     starts = dict.fromkeys(plan.starts, "")
     return replace(record, backup=plan.backup, items=list(items.values()), starts=starts)
 
 
 def mark_staged(record: RestoreRecord, staged: StagedItem) -> RestoreRecord:
+    """Return the record with the item staged and not done; an unknown item is added."""
     items = {item.name: item for item in record.items}
     item = items.get(staged.name, RestoreItem(staged.name))
     items[item.name] = replace(item, staged_mtime_ns=staged.mtime_ns, is_done=False)
@@ -162,6 +170,7 @@ def mark_staged(record: RestoreRecord, staged: StagedItem) -> RestoreRecord:
 
 
 def mark_done(record: RestoreRecord, names: Sequence[str]) -> RestoreRecord:
+    """Return the record with the named items done; any progress resets `resumes`."""
     items = [replace(item, is_done=True) if item.name in names else item for item in record.items]
     return record if items == record.items else replace(record, items=items, resumes=0)
 
@@ -169,7 +178,8 @@ def mark_done(record: RestoreRecord, names: Sequence[str]) -> RestoreRecord:
 def update_starts(record: RestoreRecord, unstarted: Mapping[str, str | None]) -> RestoreRecord:
     """Forget the containers and jobs that have started, or that were created and then removed.
 
-    `unstarted` has the id of each existing container and job by name, or None if it has started.
+    Records the ids of newly created ones. `unstarted` has the id of each existing container and job
+    by name, or None if it has started.
     """
     starts = {}
     for name, known_id in record.starts.items():
@@ -193,7 +203,11 @@ def mark_ended(record: RestoreRecord, state: RestoreState, unseen_error: str = "
 
 
 def remove_superseded(earlier: RestoreRecord, later: RestoreRecord) -> RestoreRecord:
-    """Return the earlier restore without the work that the just finished `later` one covers."""
+    """Return the earlier restore without the work that the just finished `later` one took over.
+
+    That is the later one's pending items and starts, and the unseen error if it repeated the
+    restore. A `later` restore without a plan changes nothing.
+    """
     if not later.backup:
         return earlier
     superseded = {item.name for item in later.pending}
@@ -206,6 +220,10 @@ def remove_superseded(earlier: RestoreRecord, later: RestoreRecord) -> RestoreRe
 
 
 def _is_repeated(earlier: RestoreRecord, later: RestoreRecord) -> bool:
+    """Return whether both restores have the same project, target, `--as` and swarm option.
+
+    A migrated record has no request, so a project restore of the same backup also counts.
+    """
     if earlier.is_migrated and later.request.project:
         return earlier.backup == later.backup
     return _get_scope(earlier.request) == _get_scope(later.request)

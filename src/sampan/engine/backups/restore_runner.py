@@ -81,7 +81,11 @@ class RestoreRunner(Collaborator, kw_only=True):
         return self._attempt.output.follow(with_progress=request.progress)
 
     async def abort(self, request: BackupRequest | None) -> AbortReport:
-        """Abort all unfinished restores, or only the running one that `request` has started."""
+        """Abort all unfinished restores, or only the running one that `request` has started.
+
+        Kills the job and unblocks the data, even if cancelled. Without `request`, publishes
+        `restore-failed` for each restore that remains open.
+        """
         return await self.results.background.run_to_completion(
             self._abort(request), what="abort of a restore"
         )
@@ -95,6 +99,10 @@ class RestoreRunner(Collaborator, kw_only=True):
             await asyncio.wait(tasks)
 
     async def _abort(self, request: BackupRequest | None) -> AbortReport:
+        """Cancel the running job and wait for it; without `request`, abort failed restores too.
+
+        In that case, publishes `restore-failed` for each restore that remains open.
+        """
         aborted = []
         attempt = self._attempt
         if attempt and attempt.task and (request is None or self.is_running_request(request)):
@@ -114,7 +122,11 @@ class RestoreRunner(Collaborator, kw_only=True):
         return AbortReport(aborted, any(record.state == "aborted" for record in self.store.records))
 
     async def _run(self, attempt: _Attempt) -> None:
-        """Run one attempt while no other job runs, and always send an outcome to the clients."""
+        """Run one attempt while no other job runs, and always send an outcome to the clients.
+
+        Stores the attempt and its result, and reports the outcome. If the record can't be written,
+        the restore fails in memory. Cancellation leaves the record for the next daemon.
+        """
         outcome = NO_OUTCOME
         try:
             async with self.exclude_other_jobs():
@@ -135,7 +147,10 @@ class RestoreRunner(Collaborator, kw_only=True):
             attempt.output.send(encode_line(outcome=outcome))
 
     async def _await_job(self, attempt: _Attempt) -> None:
-        """Run the job, unless the restore is aborted or was resumed too often without progress."""
+        """Run the job, unless the restore is aborted or was resumed too often without progress.
+
+        The latter sets an error as the attempt's outcome.
+        """
         if self.store.get_running().resumes >= _MAX_ATTEMPTS:
             error = f"the engine stopped {_MAX_ATTEMPTS} times during the same step"
             attempt.outcome = JobOutcome(error=error)
@@ -156,7 +171,11 @@ class RestoreRunner(Collaborator, kw_only=True):
             attempt.outcome = JobOutcome(error=SystemFailed(error).message)
 
     async def _finish(self, attempt: _Attempt) -> JobOutcome:
-        """Store the result of the restore, and return its outcome as checked against the record."""
+        """Store the result of the restore, and return its outcome as checked against the record.
+
+        An abort or outstanding work makes the outcome an error. An error that no client receives is
+        stored as unseen.
+        """
         await self.store.refresh_starts()
         record = self.store.get_running()
         outcome = replace(attempt.outcome, backup=attempt.outcome.backup or record.backup)

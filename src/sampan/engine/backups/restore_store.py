@@ -39,7 +39,10 @@ class RestoreStore:
         self.records: list[RestoreRecord] = []
 
     async def load(self) -> None:
-        """Read the records, and migrate the restores that an earlier release left unfinished."""
+        """Read the records, and migrate the restores that an earlier release left unfinished.
+
+        Publishes `restore-failed` for a migrated restore that was interrupted.
+        """
         results = self._results
         self.records = await results.workers.run(restore_record.read_restores, results.directory)
         if converted := restore_record.convert_legacy_state(results.state):
@@ -93,7 +96,11 @@ class RestoreStore:
         await self._commit_step(change)
 
     async def finish(self, *, is_aborted: bool = False, unseen_error: str = "") -> None:
-        """Finish the running restore. Its record remains only if something is outstanding."""
+        """Finish the running restore.
+
+        Its record remains only if something is outstanding. Earlier records lose the work that this
+        restore took over. Raises Conflict if no restore is running.
+        """
         state: RestoreState = "aborted" if is_aborted else "failed"
 
         def change() -> list[RestoreRecord]:
@@ -129,7 +136,7 @@ class RestoreStore:
         )
 
     async def refresh_starts(self) -> None:
-        """Forget the containers and jobs that a restore no longer has to start."""
+        """Forget the containers and jobs that a restore no longer has to start; ignore OSError."""
         if not any(record.starts for record in self.records):
             return
         async with self._review_lock:
@@ -149,6 +156,7 @@ class RestoreStore:
         await self._commit_step(lambda: [*self.list_ended(), change(self.get_running())])
 
     async def _commit_step(self, change: _Change) -> None:
+        """Commit the change between two stopping points, at which tests can interrupt it."""
         await pass_point(StoppingPoint.RESTORE_COMMITTING)
         await self._commit(change)
         await pass_point(StoppingPoint.RESTORE_COMMITTED)

@@ -1,5 +1,6 @@
-"""Keep the results of backups and restore tests, and report each as an event; failures also go to
-the log. The recorder sends these events to the backups' webhook.
+"""Store the results of backups and restore tests, and report each as an event.
+
+Failures also go to the log. The recorder sends these events to the backups' webhook.
 
 An event's action is `save` or `test` only for a complete backup or a passed test. Its attribute
 `result` has the `RunResult`, and `error` the reason of a failure.
@@ -52,9 +53,11 @@ class BackupResults(ContainerOperation, kw_only=True):
         return await self.workers.run(read_record, self.directory / "settings.json", BackupSettings)
 
     async def record_outcome(self, outcome: JobOutcome, *, is_user_request: bool = False) -> None:
-        """Record and report the running job's outcome.
+        """Store the running job's outcome in `state`, clear `running`, and publish its event.
 
-        An invalid user request is only logged.
+        A backup or test is added to the runs; a complete backup with an error also publishes
+        `prune-failed`. A restore that chose a backup publishes `restore` or `restore-failed`. Other
+        jobs and invalid user requests only log their error.
         """
         state = self.state
         backup = outcome.backup
@@ -91,7 +94,10 @@ class BackupResults(ContainerOperation, kw_only=True):
                 await self._report_failure("prune-failed", backup, {"error": error})
 
     async def record_last_backup(self, outcome: JobOutcome) -> None:
-        """Store what the repository reports about the last backup, unless one is already known."""
+        """Store what the repository reports about the last backup, unless one is already known.
+
+        An outcome with an error is only logged.
+        """
         if outcome.error:
             log.warning(fields("backup.not_recalled", reason=outcome.error))
         elif not self.state.knows_last_backup:
@@ -103,7 +109,11 @@ class BackupResults(ContainerOperation, kw_only=True):
     async def record_run(
         self, kind: str, result: RunResult, backup: str = "", reason: str = ""
     ) -> None:
-        """Record and report a backup or test that has finished."""
+        """Store a finished backup or test among the last 200 runs, and publish its event.
+
+        A complete backup becomes `last_good`. The action is `KIND` or `KIND-cancelled`; with a
+        `reason` it is `KIND-failed` or `missed`, and the failure is logged too.
+        """
         run = BackupRun(kind, result, now_ns(), backup, reason)
         self.state.runs = [*self.state.runs, run][-_MAX_RETAINED_RUNS:]
         if result == "complete":

@@ -55,7 +55,9 @@ class BackupService:
     async def start(self, listen: ServeApi) -> None:
         """Resume the last daemon's restore or fail its other job, and start the schedule.
 
-        `listen` serves the Engine API on a socket. Failures are logged, not raised.
+        `listen` serves the Engine API on a socket. Does nothing more if the backup directory
+        doesn't exist. An unknown last backup is read from the repository in the background.
+        Failures are logged, not raised.
         """
         self._listen = listen
         results = self._results
@@ -87,7 +89,9 @@ class BackupService:
     async def begin(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
         """Return the lines of a job, which runs while they are read.
 
-        A restore runs regardless, and the same request attaches to it again. Raises Conflict.
+        A restore runs regardless, and the same request attaches to it again. Read-only jobs run
+        alongside others; any other job raises Conflict if one is running. The first job activates
+        the schedule.
         """
         await self._activate()
         if kind == "restore":
@@ -127,7 +131,11 @@ class BackupService:
 
     @asynccontextmanager
     async def _exclude_other_jobs(self, kind: JobKind) -> AsyncIterator[None]:
-        """Wait until no other job runs, and record this job as running."""
+        """Wait until no other job runs, and record this job as running.
+
+        First records an abandoned job as cancelled, and refreshes the restores' starts. Afterwards
+        wakes the schedule, except after `clean`.
+        """
         async with self._job_lock:
             try:
                 await self._record_cancelled()
@@ -140,7 +148,10 @@ class BackupService:
                     self._wake.set()
 
     async def _run(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
-        """Yield the lines of a job that must run alone, and report its outcome. Raises Conflict."""
+        """Yield the lines of a job that must run alone; record its outcome and the next due time.
+
+        Raises Conflict, and OSError if the process can't be started.
+        """
         self._check_idle()
         results = self._results
         is_user_request = request is not _UNATTENDED_REQUEST
@@ -170,6 +181,7 @@ class BackupService:
                 pass
 
     async def _run_schedule(self) -> None:
+        """Check the schedule when due, after jobs and periodically; log errors and continue."""
         while True:
             self._wake.clear()
             try:
@@ -184,7 +196,10 @@ class BackupService:
                     await self._wake.wait()
 
     async def _update_due_time(self, *, force: bool = False) -> None:
-        """Store the next due time if the schedule or the clock has changed, or with `force`."""
+        """Store the next due time if the schedule or the clock has changed, or with `force`.
+
+        Without a repository or schedule it is 0, and that change closes an open backup problem.
+        """
         from sampan.lib.cron import parse_schedule  # only engines with backups load it
 
         settings = await self._results.read_settings()
@@ -206,7 +221,11 @@ class BackupService:
             await self._results.store()
 
     async def _check_schedule(self) -> None:
-        """Clean up after a killed job, report a missed backup, and start a due one."""
+        """Clean up after a killed job, report a missed backup, and start a due one.
+
+        A backup counts as missed when it is over an hour late, but still starts if no job runs.
+        About once a week, a restore test follows the backup.
+        """
         state = self._results.state
         if not self._is_busy():
             await self._record_cancelled()

@@ -183,7 +183,10 @@ def explain_emptied(name: str, backup: str) -> str:
 
 
 def explain_dropped(dropped: Mapping[str, str]) -> list[str]:
-    """Return a message for each backup that is the last one with some of these paths."""
+    """Return a message for each backup that is the last one with some of these paths.
+
+    Each names at most four paths, followed by "and N more".
+    """
     messages = []
     for backup in sorted(set(dropped.values())):
         paths = sorted(path for path in dropped if dropped[path] == backup)
@@ -216,7 +219,11 @@ def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
 
 
 def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSource]:
-    """Return the volumes, bind mounts, files of projects and sites, and included paths."""
+    """Return the volumes, bind mounts, files of projects and sites, and included paths.
+
+    Volumes come first, then paths, each sorted by name. Sources that aren't saved are listed too,
+    with `left_out` or `lack` set.
+    """
     finder = _SourceFinder(engine, settings)
     for volume in engine.volumes:
         finder.add_volume(volume)
@@ -253,7 +260,11 @@ class _SourceFinder:
         return source
 
     def add_volume(self, volume: VolumeView) -> None:
-        """Add a volume, unless it is a tmpfs or an anonymous volume of only `--rm` containers."""
+        """Add a volume, unless it is a tmpfs or an anonymous volume of only `--rm` containers.
+
+        A volume that binds a host directory is added as that path, unless it is excluded. One on
+        another file system gets a `lack`.
+        """
         name = volume.Name
         labels = read_labels(volume.Labels)
         options = volume.Options or {}
@@ -273,7 +284,11 @@ class _SourceFinder:
         self._volumes[name] = source
 
     def add_user(self, user: DataUser) -> None:
-        """Add a container's or job's mounts and project files, and record its exclude label."""
+        """Add a container's or job's mounts and project files, and record its exclude label.
+
+        If it opts out of backups, only its volumes become wanted. A Compose file that doesn't exist
+        is added as left out.
+        """
         is_saved = user.labels.get(BACKUP) != "false"
         items = user.labels.get(BACKUP_EXCLUDE, "").split(",")
         excluded = [os.path.normpath(item.strip()) for item in items if item.strip()]
@@ -328,12 +343,17 @@ class _SourceFinder:
         return source
 
     def add_site_files(self, directory: str, users: list[DataUser]) -> None:
+        """Add each file in the domains' directory, with the users that serve its domain."""
         for name in list_site_files(directory):
             source = self._add_project_file(f"{directory}/{name}")
             source.users |= {user.name for user in users if is_site_file(name, user.labels)}
 
     def finish(self) -> list[DataSource]:
-        """Apply the include and exclude rules, and return the sources, volumes first."""
+        """Apply the include and exclude rules, and return the sources, volumes first.
+
+        Also leaves out system paths and a local repository's files, splits a directory that
+        contains the data root into its entries, and marks missing paths.
+        """
         include = [os.path.realpath(path) for path in self._settings.include]
         exclude = [os.path.realpath(name) for name in self._settings.exclude if name[0] == "/"]
         names = [name for name in self._settings.exclude if name[0] != "/"]
@@ -370,7 +390,11 @@ class _SourceFinder:
     def _apply_exclusions(
         self, source: DataSource, excluded: list[str], label_exclusions: list[str]
     ) -> None:
-        """Record what the settings' paths and patterns, and the labels' paths, leave out."""
+        """Set the source's `left_out`, `excluded` and `patterns` from the settings and labels.
+
+        A source that nothing wants is excluded too. For a volume, absolute exclusions count only
+        inside the data root.
+        """
         if source.volume:  # an exclusion above the data root says nothing about the volumes
             excluded = [
                 name for name in excluded if name[0] != "/" or is_within(name, [self._data_root])

@@ -22,7 +22,7 @@ class ReaderPace:
         self._read_event.set()
 
     async def wait_while(self, is_behind: Callable[[], bool]) -> None:
-        """Wait until the reader has caught up, or has stalled."""
+        """Wait until the reader has caught up; set `is_stalled` and return if it stalls."""
         while is_behind() and not self.is_stalled:
             self._read_event.clear()
             try:

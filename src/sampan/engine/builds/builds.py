@@ -106,7 +106,10 @@ class Builds(StoreUser, kw_only=True):
         self.events.publish_named("create", image, image.id)
 
     def remove_leftovers(self) -> None:
-        """Remove the mounts, directories and snapshots of a dead daemon's builds. Blocks."""
+        """Remove the mounts, directories and snapshots of a dead daemon's builds.
+
+        Blocks. Also creates the scratch directory.
+        """
         self.scratch.mkdir(parents=True, exist_ok=True, mode=0o700)
         mounts.unmount_below(self.scratch)
         for path in self.scratch.glob(f"{_SCRATCH_PREFIX}*"):
@@ -120,7 +123,11 @@ class Builds(StoreUser, kw_only=True):
     async def _build(
         self, request: BuildRequest, body: AsyncIterator[bytes], messages: ClassicProgress
     ) -> None:
-        """Run a classic build from the context in `body`, reporting to `messages`."""
+        """Run a classic build from the context in `body` or a URL, and tag the image.
+
+        Reports to `messages`, and always removes its scratch directory. A build with a private
+        cache namespace imports no caches.
+        """
         scratch = self.scratch / f"{_SCRATCH_PREFIX}{random_id()[:12]}"
         downloader = UrlDownloader(scratch, self.workers)
         async with self._remove_on_exit(scratch):
@@ -179,7 +186,8 @@ class Builds(StoreUser, kw_only=True):
     ) -> None:
         """Tag the built image, publish its create event, and write the final messages.
 
-        An untagged image is marked as user-owned, so that a cache prune retains it.
+        These warn about `unused` build arguments; a quiet build prints only the image's id. An
+        untagged image is marked as user-owned, so that a cache prune retains it.
         """
         identifier = image.id
         if request.quiet:

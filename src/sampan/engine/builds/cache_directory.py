@@ -59,12 +59,12 @@ class EngineDirectory(Struct, frozen=True):
             await stream_to_thread(data, write_blob)
 
     def read_index(self) -> Digest | None:
-        """Return the digest of the cache's manifest, if there is one. Blocks."""
+        """Return the digest of the index's last manifest, or None if it lists none. Blocks."""
         index = parse_manifest((self.root / INDEX).read_bytes(), mediatypes.OCI_INDEX)
         return index.manifests[-1].digest if isinstance(index, Index) and index.manifests else None
 
     def write_index(self, entry: Descriptor) -> None:
-        """Atomically point the index at the manifest `entry`. This is the commit point. Blocks."""
+        """Write the OCI layout file, then an index of only `entry`: the commit point. Blocks."""
         index = Index(mediaType=mediatypes.OCI_INDEX, manifests=(entry,))
         write_atomic(self.root / LAYOUT, LAYOUT_DOCUMENT, mode=_FILE_MODE)
         write_atomic(self.root / INDEX, encode(index), mode=_FILE_MODE)

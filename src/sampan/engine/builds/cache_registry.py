@@ -93,6 +93,7 @@ class RegistryCaches(StoreUser, kw_only=True):
     async def fetch(self, reference: Reference, credentials: Credentials) -> ImportedCache | None:
         """Fetch a cache, an image's inline cache, or else its history; None for other artifacts.
 
+        Of an index, uses the host platform's manifest. Layers are fetched later, on a cache hit.
         Raises registry errors, BadCacheDocument, or UnsupportedCacheFormat for a BuildKit cache.
         """
         repository, blob = await ManifestResolver(self.registries).fetch_root(

@@ -23,7 +23,8 @@ _TERM = re.compile(r"(?P<name>[\w.-]+)(?:(?P<operator>==|~=|!=)(?P<value>.*))?",
 def parse_prune_query(get_param: Callable[[str], str]) -> CachePruneOptions:
     """Parse the query of POST /build/prune; `get_param` returns a parameter or "".
 
-    Raises InvalidArgument.
+    `unused-for` is an alias of the filter `until`, and `keep-storage` of `reserved-space`. Raises
+    InvalidArgument, also for more than one age.
     """
     filters = wire_filters.parse(get_param("filters"))
     ages = [value for name in _AGE_FILTERS for value in filters.get(name)]
@@ -41,9 +42,10 @@ def parse_prune_query(get_param: Callable[[str], str]) -> CachePruneOptions:
 
 
 def parse_buildkit_filters(terms: Sequence[str]) -> Filters:
-    """Parse BuildKit's filters: `id~=abc`, `type==regular`, `shared`. Raises InvalidArgument.
+    """Parse BuildKit's filters: `id~=abc`, `type==regular`, or `shared`, which means true.
 
-    buildx sends all filters in one comma-separated string, which is empty if there are none.
+    The result doesn't distinguish `==` from `~=`. buildx sends all filters in one comma-separated
+    string, which is empty if there are none. Raises InvalidArgument, also for `!=`.
     """
     filters: dict[str, tuple[str, ...]] = {}
     for term in (term for text in terms for term in _TERMS.findall(text) if term.strip()):

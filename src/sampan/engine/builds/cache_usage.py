@@ -101,7 +101,10 @@ class BuildCacheUsage(StoreUser, kw_only=True):
         return sorted(records, key=lambda record: (-record.used_ns, record.id))
 
     async def prune(self, options: CachePruneOptions) -> PrunedCache:
-        """Remove the records that `options` selects, and publish an event. Raises InvalidFilter."""
+        """Remove the records that `options` selects, and return those that were removed.
+
+        Always publishes a `builder` `prune` event with the reclaimed bytes. Raises InvalidFilter.
+        """
         options.filters.check_keys(_FILTERS)
         removed = await self._remove(await self._select(options))
         pruned = PrunedCache(tuple(removed))
@@ -113,7 +116,10 @@ class BuildCacheUsage(StoreUser, kw_only=True):
         return await self.prune(options) if await self._select(options) else PrunedCache()
 
     async def trim(self) -> int:
-        """Remove the least recently used steps if there are too many; return the number removed."""
+        """Remove the least recently used steps if there are too many; return the number removed.
+
+        Above `MAX_CACHED_STEPS`, trims to `_TRIM_HEADROOM_STEPS` below it, except for steps in use.
+        """
         entries = await self.workers.run(self.cache.list_entries)
         if len(entries) <= MAX_CACHED_STEPS:
             return 0
@@ -185,14 +191,18 @@ class BuildCacheUsage(StoreUser, kw_only=True):
         return records
 
     def _measure_layer(self, image: Image) -> int:
-        """Return the bytes on disk of the step's own layer, unpacked and as a blob."""
+        """Return the bytes on disk of the step's own layer, unpacked plus as a blob; 0 if none."""
         history = image.spec.history
         if image.chain_id is None or not history or history[-1].empty_layer:
             return 0
         return sum(map(self.measure_part, (image.layers[-1].digest, LAYER_PREFIX + image.chain_id)))
 
     def _remove_steps(self, keys: Sequence[str], container_images: set[str]) -> set[str]:
-        """Remove cached steps, and free what only they need; return the removed keys."""
+        """Remove cached steps, and free what only they need; return the removed keys.
+
+        Skips steps in use. Removes their intermediate images, then collects the released blobs and
+        snapshots.
+        """
         ref_counts = Counter(entry.image for entry in self.cache.list_entries().values())
 
         def remove_images(entry: CachedStep) -> None:
@@ -219,7 +229,11 @@ class BuildCacheUsage(StoreUser, kw_only=True):
 def select_records(
     records: Sequence[CacheRecord], options: CachePruneOptions, *, now_ns: int, free_bytes: int
 ) -> list[CacheRecord]:
-    """Return the records that `options` selects, in removal order. Pure."""
+    """Return the records that `options` selects, least recently used first.
+
+    Pure. Never selects records in use, and shared ones only with `everything`. Stops once the size
+    limits are met.
+    """
     total = sum(record.freed_bytes for record in records)
     target_bytes = options.compute_target_bytes(total, free_bytes)
     selected = []
@@ -246,7 +260,10 @@ _FILTERS = (
 
 
 def matches_filters(record: CacheRecord, filters: Filters) -> bool:
-    """Return whether a record passes the filters, apart from those by age."""
+    """Return whether a record passes the filters, apart from those by age.
+
+    `id` matches a prefix, and `description` a substring. Records have no labels.
+    """
     flags = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
     for name, value in flags.items():
         if name in filters and filters.get_boolean(name, default=True) != value:

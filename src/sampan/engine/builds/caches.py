@@ -138,7 +138,10 @@ def check_targets(targets: Sequence[CacheOption]) -> None:
 
 
 def _check_options(target: CacheOption) -> None:
-    """Raise CacheOptionUnsupported for an unknown option or an unsupported value."""
+    """Raise CacheOptionUnsupported for an unknown option or an unsupported value.
+
+    That includes uncompressed layers in a registry. Raises InvalidCompressionOptions too.
+    """
     supported = _SUPPORTED_OPTIONS[target.kind]
     for name, value in target.options.items():
         allowed = supported.get(name, ())
@@ -187,7 +190,9 @@ class BuildCaches(StoreUser, kw_only=True):
     ) -> Mapping[str, str]:
         """Export steps to a registry or a directory; return the response entries for the client.
 
-        `results` are the final states of all platforms. Registry and client errors propagate.
+        Only a directory has an entry, `cache.manifest`. With `mode=min`, only the steps that lead
+        to `results`, the final states of all platforms, are exported. Registry and client errors
+        propagate.
         """
         selected = list(steps) if target.is_max_mode else select_final_steps(results, steps)
         layers = list_new_layers(selected)
@@ -238,7 +243,8 @@ class BuildCaches(StoreUser, kw_only=True):
         """Load the caches of one `--cache-from`: a directory, a local image or a registry.
 
         The registry is not contacted for `type=inline` or if the local image has an inline cache. A
-        registry error is ignored if the image exists locally.
+        registry error is ignored if the image exists locally. Raises NotFound for a directory
+        without a cache, and CacheTypeUnsupported.
         """
         if option.kind == LOCAL and open_store is not None:
             store = await open_store(option.require("src"))
@@ -298,5 +304,6 @@ class _StoredLayers(LocalLayerFinder):
 
 
 def _format_option(option: CacheOption) -> str:
+    """Return the option as `type=KIND,NAME=VALUE,...`, sorted by name."""
     pairs = [f"{name}={value}" for name, value in sorted(option.options.items())]
     return ",".join([f"type={option.kind}", *pairs])

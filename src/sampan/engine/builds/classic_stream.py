@@ -31,6 +31,7 @@ class EventRenderer:
         self._decoders = {False: decoder_type("replace"), True: decoder_type("replace")}
 
     def render(self, event: progress.Event) -> Iterator[Message]:
+        """Yield the event's JSON object, if any; cache misses and step failures have none."""
         match event:
             case progress.ProgramOutput():
                 yield from self._render_output(event)
@@ -44,12 +45,14 @@ class EventRenderer:
                 yield make_stream_message(_render_text(event))
 
     def _render_output(self, event: progress.ProgramOutput) -> Iterator[Message]:
+        """Yield the output as a `stream` object, red for stderr, unless it decodes to ""."""
         text = self._decoders[event.is_stderr].decode(event.data)
         if text:
             yield make_stream_message(f"{_RED}{text}{_RESET}" if event.is_stderr else text)
 
 
 def _render_text(event: progress.Event) -> str:
+    """Return the classic builder's text for the event, or "" if it has none."""
     match event:
         case progress.StepStarted():
             return f"Step {event.number}/{event.total} : {event.text}\n"

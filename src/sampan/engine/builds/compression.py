@@ -27,7 +27,7 @@ class InvalidCompressionOptions(InvalidArgument):
 
 
 def parse_compression_options(options: Mapping[str, str], *, is_oci: bool = True) -> LayerFormat:
-    """Parse the compression options; `is_oci` selects OCI media types.
+    """Parse the compression options, with gzip as the default; `is_oci` selects OCI media types.
 
     Raises InvalidCompressionOptions.
     """
@@ -49,7 +49,10 @@ def parse_compression_options(options: Mapping[str, str], *, is_oci: bool = True
 
 
 def _parse_level(text: str, name: str, max_level: int) -> int | None:
-    """Parse a level from 0 to `max_level` for the compression `name`; "" gives None."""
+    """Parse a level from 0 to `max_level` for the compression `name`; "" gives None.
+
+    Raises InvalidCompressionOptions.
+    """
     if not text:
         return None
     if not text.isdecimal() or int(text) > max_level:

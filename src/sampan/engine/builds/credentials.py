@@ -19,7 +19,10 @@ _TOKEN_USERNAME = "x-access-token"  # noqa: S105 - a user name
 
 
 async def find_git_authorization(secrets: BuildSecrets, remote: str) -> str:
-    """Return the Authorization header for a repository, or "" if there is no matching secret."""
+    """Return the Authorization header for an HTTP(S) repository, or "" without a matching secret.
+
+    The host's own secrets take precedence. A token's scheme is basic by default.
+    """
     parts = urlsplit(remote)
     if parts.scheme not in {"http", "https"}:
         return ""
@@ -35,7 +38,10 @@ async def find_git_authorization(secrets: BuildSecrets, remote: str) -> str:
 
 
 async def find_http_authorization(secrets: BuildSecrets, url: str) -> str:
-    """Return the Authorization header for a download, or "" if its host has no secret."""
+    """Return the Authorization header for a download, or "" if its host has no secret.
+
+    A token is sent as Bearer, and takes precedence over a whole header.
+    """
     host = urlsplit(url).hostname or ""
     if token := await _read_secret(secrets, f"HTTP_AUTH_TOKEN_{host}"):
         return f"Bearer {token}"
@@ -43,7 +49,10 @@ async def find_http_authorization(secrets: BuildSecrets, url: str) -> str:
 
 
 def _add_scheme(scheme: str, token: str) -> str:
-    """Build an Authorization header's value; a Basic token is base64-encoded."""
+    """Build an Authorization header's value.
+
+    A Basic token is base64-encoded, with the user name `x-access-token` unless it contains a colon.
+    """
     if scheme.lower() != "basic":
         return f"{scheme} {token}"
     pair = token if ":" in token else f"{_TOKEN_USERNAME}:{token}"

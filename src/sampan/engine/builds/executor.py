@@ -224,7 +224,10 @@ class BuildExecutor:
         network: BuildNetwork,
         step_network: StepNetwork,
     ) -> None:
-        """Write config.json and the files for /etc into a new bundle directory. Blocks."""
+        """Write config.json and the files for /etc into a new bundle directory.
+
+        Blocks. First mounts any missing cgroup hierarchies.
+        """
         self._hierarchies.mount_missing()
         bundle.mkdir(parents=True, mode=0o711)
         mounts = []
@@ -253,6 +256,11 @@ class BuildExecutor:
         step_network: StepNetwork,
         mounts: tuple[SpecMount, ...],
     ) -> SpecInput:
+        """Return the input for a step's OCI spec, with the default seccomp and AppArmor profiles.
+
+        Blocks. Resolves the user in the step's rootfs, and gives HOME and HOSTNAME defaults. A
+        privileged step gets BuildKit's devices, except in a user namespace.
+        """
         user = resolve_user(step.rootfs, step.user)
         hostname = _choose_hostname(step)
         env = {"HOME": user.home, "HOSTNAME": hostname, **step.env}
@@ -362,10 +370,15 @@ def _merge_step_settings(host: HostSettings, overrides: StepOverrides | None) ->
 
 
 def _choose_hostname(step: ExecStep) -> str:
+    """Return the step's hostname, or else its short id."""
     return step.hostname or shorten_id(step.id)
 
 
 def _convert_mount(mount: StepMount) -> SpecMount:
+    """Convert a step's mount to an OCI bind mount, or without a source to a tmpfs.
+
+    A `guarded` mount gets nosuid, nodev and noexec; a tmpfs always has the first two.
+    """
     options = [
         *(("ro",) if mount.readonly else ()),
         *(_RESTRICTED_OPTIONS if mount.guarded else ()),
@@ -384,7 +397,10 @@ class _Session(Struct, frozen=True):
     network: BuildNetwork
 
     async def run(self, step: ExecStep, output: OnOutput) -> int:
-        """Run a build step once a slot is free, and return its exit code."""
+        """Run a build step once a slot is free, and return its exit code.
+
+        A frontend, which has `talk`, takes no slot.
+        """
         # A frontend waits for the steps that it starts, so holding a slot could deadlock.
         async with self.executor.slots.acquire() if step.talk is None else nullcontext():
             return await self.executor.run(step, self.host, self.network, output)

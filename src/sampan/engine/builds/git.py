@@ -76,7 +76,9 @@ class GitClones:
     async def clone(self, url: GitUrl, *, keep_git_dir: bool = False, checksum: str = "") -> Path:
         """Check out the commit that `url` refers to, and return the requested directory.
 
-        Raises BuildNeedsGit, SshAgentMissing, CloneFailed, InvalidArgument, SubdirMissing.
+        Submodules and commit times follow the URL's options, and its `keep_git_dir` overrides the
+        argument. Raises InvalidArgument if the commit doesn't start with `checksum` or the URL's
+        checksum. Also raises BuildNeedsGit, SshAgentMissing, CloneFailed and SubdirMissing.
         """
         git, repository, remote = await self._prepare(url.remote)
         await git.run("init", "--quiet")
@@ -102,7 +104,10 @@ class GitClones:
         )
 
     async def find_commit(self, url: GitUrl) -> str:
-        """Resolve `url` to a commit without fetching files. Raises the same errors as `clone`."""
+        """Resolve `url` to a commit without fetching files; a branch takes precedence over a tag.
+
+        A commit in the URL is returned unchecked. Raises the same errors as `clone`.
+        """
         if url.commit:
             return url.commit
         git, _, remote = await self._prepare(url.remote)
@@ -147,7 +152,11 @@ class GitClones:
         return _Git(program, remote), repository, remote
 
     async def _fetch(self, git: "_Git", ref: str) -> None:
-        """Fetch and check out `ref`; a branch takes precedence over a tag of the same name."""
+        """Fetch and check out `ref`, or HEAD; a branch takes precedence over a tag of its name.
+
+        The fetch is shallow, but falls back to all branches if the server refuses a commit hash.
+        Raises CloneFailed.
+        """
         is_name = ref and not is_commit(ref) and not ref.startswith("refs/")
         names = [f"{_BRANCH_PREFIX}{ref}", ref] if is_name else [ref or "HEAD"]
         while names:
@@ -193,6 +202,7 @@ class _Git:
 
 
 def _is_ssh(remote: str) -> bool:
+    """Return whether the remote is an `ssh://` URL or has the form `user@host:path`."""
     return remote.startswith("ssh://") or ("://" not in remote and "@" in remote)
 
 
@@ -206,7 +216,10 @@ def _split_credentials(remote: str) -> tuple[str, str]:
 
 
 def _write_credentials(home: Path, remote: str, credential_line: str, authorization: str) -> None:
-    """Write git's credential store and configuration into `home`, with mode 0600."""
+    """Write git's credential store and configuration into `home`, with mode 0600.
+
+    The `authorization` header applies only to `remote`, or on GitHub to all repositories.
+    """
     config = ""
     if authorization:
         scope = next((scope for scope in _SHARED_SCOPES if remote.startswith(scope)), remote)

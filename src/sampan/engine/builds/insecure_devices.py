@@ -33,6 +33,7 @@ def list_insecure_devices() -> tuple[Device, ...]:
 
 
 def _make_node(path: str, kind: str, major: int, minor: int) -> Device:
+    """Return a device node that belongs to root and has mode 0666."""
     return Device(path=path, kind=kind, major=major, minor=minor, mode=0o666, uid=0, gid=0)
 
 

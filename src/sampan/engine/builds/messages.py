@@ -61,7 +61,10 @@ class ClassicProgress:
         return stage
 
     def render_event(self, renderer: EventRenderer, event: progress.Event) -> None:
-        """Render and queue an event; process output is dropped while the reader is stalled."""
+        """Render and queue an event; a quiet build only retains it in case of a failure.
+
+        While the reader is stalled, process output is replaced by a single notice.
+        """
         if isinstance(event, progress.ProgramOutput):
             was_dropping, self._is_dropping = self._is_dropping, self._pace.is_stalled
             if self._is_dropping:
@@ -139,6 +142,11 @@ class StageMessages:
         self.failed = False
 
     def __call__(self, event: progress.Event) -> None:
+        """Show the event, or buffer it until the stage is displayed.
+
+        StepFailed only sets `failed`, unless the step was cancelled. StageFinished lets the next
+        stage be displayed.
+        """
         if isinstance(event, progress.StepFailed):
             self.failed = self.failed or not event.cancelled
             return
@@ -161,7 +169,11 @@ class StageMessages:
             await self._owner.ready()
 
     def _buffer_event(self, event: progress.Event) -> None:
-        """Buffer an event until the stage is shown, dropping the oldest output over the limit."""
+        """Buffer an event until the stage is shown.
+
+        Above the limit, the oldest process output is replaced by a notice, down to half of the
+        limit.
+        """
         self._buffer.append(event)
         if isinstance(event, progress.ProgramOutput):
             self._buffered_bytes += _EVENT_OVERHEAD_BYTES + len(event.data)
@@ -191,7 +203,10 @@ def _estimate_size(message: Message) -> int:
 def stream_build(
     work: Callable[[ClassicProgress], Awaitable[None]], *, quiet: bool
 ) -> AsyncGenerator[Message, None]:
-    """Run `work` and yield its messages. A failure before the first message is raised."""
+    """Run `work` and yield its messages; closing the generator cancels it.
+
+    A failure before the first message is raised, and a later one is the last message.
+    """
     messages = ClassicProgress(quiet=quiet)
 
     async def run() -> None:
@@ -206,7 +221,7 @@ def stream_build(
 
 
 async def _convert_failures(work: Awaitable[None]) -> None:
-    """Await `work`; convert disk failures and bugs to errors that a client can be shown."""
+    """Await `work`; raise StorageFailed for an OSError, and log a bug and raise Internal."""
     try:
         await work
     except SampanError:

@@ -58,7 +58,7 @@ class BuildTasks(Collaborator, kw_only=True):
         )
 
     async def stop_leftovers(self) -> None:
-        """Stop the containers left by a daemon crash. Call at startup."""
+        """Stop the containers left by a daemon crash, or discard their state. Call at startup."""
         for directory in list(self.root.iterdir()) if self.root.exists() else ():
             spec = self.spec(directory.name, directory / "bundle")
             task = await self.tasks.adopt(spec)
@@ -87,7 +87,8 @@ class MonitoredContainer(Collaborator):
     async def start(self, step: ExecStep, *, stdin: bool) -> ContainerProcess:
         """Start the container's first process, or an exec if it is already running.
 
-        Raises Cancelled after `close`, and GatewayContainerExited if the first process has exited.
+        Only the process settings of `step` are used, not its mounts or network. Raises Cancelled
+        after `close`, and GatewayContainerExited if the first process has exited.
         """
         step = replace(
             self.step,
@@ -206,6 +207,7 @@ class _Process:
         self._stream.close_stdin()
 
     async def resize(self, rows: int, columns: int) -> None:
+        """Resize the terminal, capping each dimension at `MAX_TERMINAL_SIZE`."""
         await self._handle.resize(min(rows, MAX_TERMINAL_SIZE), min(columns, MAX_TERMINAL_SIZE))
 
     async def kill(self, signal_number: int) -> None:

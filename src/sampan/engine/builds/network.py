@@ -102,7 +102,11 @@ class BuildNetwork:
     def render_etc_files(
         self, step_network: StepNetwork, hostname: str, host: HostSettings
     ) -> dict[str, str]:
-        """Return the texts of hostname, hosts and resolv.conf for a step, by name."""
+        """Return the texts of hostname, hosts and resolv.conf for a step, by name.
+
+        On the host's network, hosts is the host's file plus the extra hosts. On a container's
+        network, its hosts and resolv.conf are used unchanged.
+        """
         extra = resolve_extra_hosts(host.ExtraHosts or (), self._networks.list_host_gateways)
         if step_network.namespace == HOST:
             hosts = (
@@ -123,7 +127,11 @@ class BuildNetwork:
         }
 
     async def _set_up(self) -> StepNetwork:
-        """Set up the steps' network: the host's, a container's, or a new sandbox."""
+        """Set up the steps' network: the host's, a container's, or a new sandbox.
+
+        The sandbox has only loopback for `none`, or if the default bridge is missing. Raises
+        NoSuchNetwork for any other missing network.
+        """
         if self._mode == HOST:
             return StepNetwork(HOST)
         if self._mode.startswith(_CONTAINER_PREFIX):
@@ -151,7 +159,7 @@ class BuildNetwork:
 
 
 def _read_beneath(root: Path, path: str) -> str:
-    """Read a container's file; anything but a regular file counts as empty."""
+    """Read up to 1 MiB of a container's file; "" if it is missing or not a regular file."""
     try:
         descriptor = open_beneath(root, path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:

@@ -58,8 +58,7 @@ class UrlDownloader:
         self._clones = GitClones(scratch, workers, self._client_secrets)
 
     async def download(self, url: str) -> Downloaded:
-        """Download a URL into the scratch directory.
-
+        """Download a URL into the scratch directory; the mtime is its Last-Modified time, or 0.
         Raises InvalidArgument if the URL has no file name, SourceDenied or RemoteFailed.
         """
         name = unquote(posixpath.basename(urlsplit(url).path))
@@ -72,7 +71,8 @@ class UrlDownloader:
     async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
         """Check the source policy, clone the repository, and return the requested directory.
 
-        Raises SourceDenied and the errors of `GitClones.clone`.
+        A commit that the policy has checked is the default `checksum`. Raises SourceDenied and the
+        errors of `GitClones.clone`.
         """
         commits: list[str] = []
 
@@ -101,7 +101,11 @@ class UrlDownloader:
         return path
 
     async def _fetch_if_allowed(self, url: str, path: Path) -> str:
-        """Download as `_fetch` does, if the policy allows it. Raises SourceDenied."""
+        """Download as `_fetch` does, if the policy allows it.
+
+        Raises SourceDenied. If the policy needs the digest, the download precedes the decision, and
+        isn't repeated afterwards.
+        """
         if self._policy is None:
             return await self._fetch(url, path)
         modified_times: list[str] = []
@@ -114,7 +118,11 @@ class UrlDownloader:
         return modified_times[-1] if modified_times else await self._fetch(url, path)
 
     async def _fetch(self, url: str, path: Path) -> str:
-        """Download a URL to `path`, and return its Last-Modified header. Raises RemoteFailed."""
+        """Download a URL to `path`, and return its Last-Modified header or "".
+
+        Authorizes with the client's secret for the host, if any. Raises RemoteFailed, also for a
+        status of 400 or more.
+        """
         authorization = await find_http_authorization(self._client_secrets.secrets, url)
         timeout = aiohttp.ClientTimeout(
             total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S

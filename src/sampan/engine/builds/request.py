@@ -109,7 +109,10 @@ def _parse_host_settings(query: Query) -> HostSettings:
 
 
 def _parse_tags(query: Query) -> tuple[Reference, ...]:
-    """Return the distinct `t` values, defaulting to `latest`. Raises InvalidArgument."""
+    """Return the distinct non-empty `t` values, with `latest` as the default tag.
+
+    Raises InvalidArgument for an invalid name or a digest.
+    """
     tags: dict[str, Reference] = {}
     for text in query.get("t", ()):
         if not text:

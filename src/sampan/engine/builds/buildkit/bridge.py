@@ -66,7 +66,10 @@ class Bridge(Collaborator, kw_only=True):
     deferred: DeferredFailures = field(default_factory=DeferredFailures)
 
     async def begin(self, request: SolveRequest) -> RunningBuild:
-        """Register a client's build. Raises InvalidArgument if its reference is taken."""
+        """Register a client's build, with lazily created storage for its uploads.
+
+        Raises InvalidArgument if its reference is taken.
+        """
         build = await self.running.register(request)
         build.uploads = SessionUploads(
             lambda: self.jobs.sessions.get(build.session),
@@ -83,7 +86,9 @@ class Bridge(Collaborator, kw_only=True):
     ) -> FrontendResult:
         """Run the requested frontend, and then the SBOM generator if there is one.
 
-        Raises Unsupported, NotGrantable, NotEntitled, CallFailed.
+        The built-in frontend delegates to the image that `# syntax=` names. Stores the restricted
+        attributes in `build`. Raises Unsupported, NotGrantable, NotEntitled, CallFailed, and an
+        input's deferred failure.
         """
         self.deferred.raise_if_failed(inputs.values())
         build.attributes = attributes = self._apply_restrictions(build, attributes)
@@ -117,7 +122,7 @@ class Bridge(Collaborator, kw_only=True):
     def _apply_restrictions(
         self, build: RunningBuild, attributes: Mapping[str, str]
     ) -> dict[str, str]:
-        """Return the attributes with the build's limits applied, and authorize host networking.
+        """Return the attributes with the build's limits and cache namespace applied.
 
         A client's own request for host networking adds that entitlement to the build. A frontend's
         request requires the entitlement. Raises NotGrantable, NotEntitled.
@@ -153,7 +158,11 @@ class Bridge(Collaborator, kw_only=True):
         attributes: Mapping[str, str],
         inputs: Mapping[str, Definition],
     ) -> FrontendResult:
-        """Run the frontend in the image `name`; the engine generates the attestations itself."""
+        """Run the frontend in the image `name` as a child build, and return what it returned.
+
+        An image result gets attestation inputs, because the engine generates attestations itself.
+        Raises CallFailed.
+        """
         attested = parse_attestation_options(strip_prefix(attributes, ATTEST_PREFIX))
         started_ns = gotime.now_ns()
         async with self.running.open_child(build, inputs) as (reference, child):
@@ -189,7 +198,10 @@ class Bridge(Collaborator, kw_only=True):
     async def run_definition(
         self, build: RunningBuild, definition: Definition, imports: Sequence[CacheEntry] = ()
     ) -> FrontendResult:
-        """Solve an LLB definition, with the cache `imports` or else the build's imports."""
+        """Solve an LLB definition, with the cache `imports` or else the build's imports.
+
+        Raises the deferred failure of a result that it uses.
+        """
         self.deferred.raise_if_failed([definition])
         call = build.make_call({})
         if imports:
@@ -207,7 +219,10 @@ class Bridge(Collaborator, kw_only=True):
             return await job.export_caches(result.steps, states)
 
     async def get_state(self, build: RunningBuild, result_id: str) -> ImageState:
-        """Return the result with this id. Raises NotFound, or the result's deferred failure."""
+        """Return the state of a result, a failed step's mount or a fetched source.
+
+        A source is solved now. Raises NotFound, or the result's deferred failure.
+        """
         build.check_result(result_id)
         leftover = (
             await build.failed_steps.find(result_id) if build.failed_steps is not None else None

@@ -20,7 +20,11 @@ _MAX_SOURCE_BYTES = 64 << 10  # details travel in a header: longer Dockerfiles a
 
 
 def make_failure(error: SampanError, details: Sequence[AnyValue] = ()) -> CallFailed:
-    """Return the error as a gRPC failure. Clients would print any code but UNKNOWN."""
+    """Return the error as a gRPC failure; a CallFailed is returned unchanged, without `details`.
+
+    The code is CANCELLED for a cancellation, and otherwise UNKNOWN, because clients would print any
+    other code.
+    """
     if isinstance(error, CallFailed):
         return error
     code = Code.CANCELLED if isinstance(error, Cancelled) else Code.UNKNOWN
@@ -76,6 +80,7 @@ def _make_detail(source: SourceInfo, ranges: Sequence[Range]) -> AnyValue | None
 
 
 def _encode_position(position: Position | None) -> dict[str, int]:
+    """Return a position's `line` and `character`, omitting zeros as protobuf's JSON does."""
     values = (
         {"line": position.line, "character": position.character} if position is not None else {}
     )

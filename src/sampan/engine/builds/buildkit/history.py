@@ -64,7 +64,7 @@ class FinishedBuild(Struct, frozen=True, kw_only=True):
 class BuildHistory:
     """The build records below `root`.
 
-    `remove_incomplete` and `stat_blob` block; the other methods run on the event loop.
+    `remove_incomplete` and `find_blob` block; the other methods run on the event loop.
     """
 
     def __init__(self, root: Path, workers: Workers) -> None:
@@ -75,7 +75,7 @@ class BuildHistory:
         self._lock = asyncio.Lock()
 
     def remove_incomplete(self) -> None:
-        """Remove incomplete records left by a daemon crash. Call at startup."""
+        """Create the root directory, and remove incomplete records of a crash. Call at startup."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for directory in self._root.iterdir():
             if not (directory / _RECORD_FILE).exists():
@@ -255,6 +255,7 @@ def _encode_log(updates: Iterable[StatusResponse]) -> bytes:
 
 
 def _read_log(path: Path) -> list[StatusResponse]:
+    """Read the status updates from a log in BuildKit's length-prefixed format."""
     data = path.read_bytes()
     offset = 0
     statuses = []

@@ -109,7 +109,8 @@ class BuildJob(Collaborator, kw_only=True):
     ) -> dict[str, str]:
         """Export the non-inline --cache-to targets, and return the response entries.
 
-        A failed export raises, or only warns if the target has `ignore-error`.
+        With several local targets, each also gets the entry `cache.manifest:DEST`. A failed export
+        raises, or only warns if the target has `ignore-error`.
         """
         call = self.call
         response: dict[str, str] = {}

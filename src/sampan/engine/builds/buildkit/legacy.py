@@ -50,7 +50,8 @@ class LegacyBuilds:
     ) -> AsyncIterator[dict[str, Any]]:
         """Run the build and yield its progress objects, or accept another build's context upload.
 
-        An invalid request raises before the first object; a build failure is yielded last.
+        An invalid request raises before the first object. The image's ID or a build failure is
+        yielded last. Closing the generator cancels the build.
         """
         kind, _, build_id = _get_first(query, "buildid").partition(":")
         if kind == UPLOAD_REQUEST:
@@ -96,7 +97,11 @@ class LegacyBuilds:
 
 
 def make_solve_request(query: Query) -> SolveRequest:
-    """Convert the classic query to a Solve request. Raises Unsupported, InvalidArgument."""
+    """Convert the classic query to a Solve request.
+
+    Without `outputs`, the tags go to a `moby` exporter; without `buildid`, the reference is random.
+    Raises Unsupported for `squash` and `securityopt`, and InvalidArgument.
+    """
     for name in _CLASSIC_ONLY_OPTIONS:
         if _get_first(query, name) not in {"", "0"}:
             raise Unsupported(

@@ -127,9 +127,10 @@ class RunningBuild:
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> T:
-        """Run `function` in a task owned by the build.
+        """Run `function` in a task owned by the build, and return its result.
 
-        Raises CallFailed if the build ends first.
+        Cancelling the caller cancels the task and waits for it. Raises CallFailed if the build has
+        ended or ends first.
         """
         if self.finished:
             raise make_call_error(Code.CANCELLED, "the build has ended")
@@ -222,7 +223,7 @@ class RunningBuilds:
 
 
 def _find_name(request: SolveRequest) -> str:
-    """Return the image's first name without its tag, or ""."""
+    """Return the exporters' first image name without its tag, unchanged if invalid, or ""."""
     names = (exporter.Attrs.get("name", "").split(",")[0] for exporter in request.Exporters)
     text = next(filter(None, names), "")
     try:

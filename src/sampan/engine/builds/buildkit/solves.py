@@ -43,9 +43,11 @@ class Solves(Collaborator, kw_only=True):
     history: BuildHistory
 
     async def solve(self, request: SolveRequest) -> Mapping[str, str]:
-        """Run a build, export its result, and record it in the history; return the response.
+        """Run a build, export its result, and return the response.
 
-        Raises Unsupported, InvalidArgument, or CallFailed with the client's or frontend's error.
+        Unless it is internal, the build is recorded in the history, even if it fails or is
+        cancelled. Raises Unsupported, InvalidArgument, or CallFailed with the client's or
+        frontend's error.
         """
         build = await self.bridge.begin(request)
         record = HistoryRecord(
@@ -100,7 +102,7 @@ class Solves(Collaborator, kw_only=True):
     def _list_attestations(
         self, reference: str, provenance: AttestationInputs | None
     ) -> list[tuple[str, dict[str, str], bytes]]:
-        """Return the provenance attestation to store in the build history, if there is one."""
+        """Return the provenance for the history as (media type, annotations, JSON), if any."""
         if provenance is None:
             return []
         predicate_type, predicate = make_provenance(provenance, reference=reference, digests={})
@@ -118,7 +120,8 @@ class Solves(Collaborator, kw_only=True):
         """Validate the request, obtain the result, and export its caches and images.
 
         Without a frontend or definition in the request, waits for the client's Return call. A
-        result without an image returns only its metadata.
+        result without an image returns only its metadata. Raises Unsupported for a rule-based
+        source policy, and CallFailed for an entitlement that can't be granted.
         """
         exporters = list_exporters(request)  # validate before building
         try:

@@ -67,7 +67,10 @@ class StatusLog:
             await reader.pace.wait_while(partial(self._is_behind, reader))
 
     async def watch(self) -> AsyncIterator[StatusResponse]:
-        """Yield all retained updates, then new ones, until the build ends."""
+        """Yield all retained updates, then new ones, until the build ends.
+
+        Updates that are dropped before the watcher reads them are skipped silently.
+        """
         reader = _Reader(self._first_index, self._written_bytes - self._retained_bytes)
         self._readers.add(reader)
         try:

@@ -57,6 +57,7 @@ class VertexProgress:
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        """Complete the vertex, or fail it with the error's message or "context canceled"."""
         if isinstance(error, SampanError):
             self.fail(format_failure(error))
         elif error is not None:
@@ -114,6 +115,7 @@ class VertexProgress:
         self._log.add(StatusResponse(statuses=[line]))
 
     def _finish(self, error: str) -> None:
+        """Publish the vertex as completed now, with `error` if any; later calls do nothing."""
         if not self._completed:
             self._completed = True
             self._error = error
@@ -155,7 +157,10 @@ class Vertices:
     def start_vertex(
         self, name: str, inputs: list[str] | None = None, digest: str = ""
     ) -> VertexProgress:
-        """Create a vertex, publish its start, and return it."""
+        """Create a vertex, publish its start, and return it; generate a unique digest if needed.
+
+        The first vertex gets the warnings until a step starts.
+        """
         self._count += 1
         unique = f"{self._reference}\0{self._count}\0{name}".encode()
         digest = digest or f"sha256:{hashlib.sha256(unique).hexdigest()}"
@@ -167,7 +172,7 @@ class Vertices:
         self._default_stage(event)
 
     def stage(self, index: int) -> "StageVertices":
-        """Create the receiver of one build stage's progress events."""
+        """Create and register a new receiver of one stage's progress events; `index` is unused."""
         stage = StageVertices(self)
         self._stages.append(stage)
         return stage
@@ -182,7 +187,7 @@ class Vertices:
             stage.fail(message)
 
     def add_lint_warning(self, warning: progress.LintFound) -> None:
-        """Show a lint finding as a warning of the build."""
+        """Warn "RULE: MESSAGE (line N)", with the source lines and the rule's documentation URL."""
         line = warning.where.first_line
         text = f"{warning.rule}: {warning.message}" + (f" (line {line})" if line else "")
         self.warn(
@@ -230,6 +235,10 @@ class StageVertices:
         self._cancelled = False
 
     def __call__(self, event: progress.Event) -> None:
+        """Apply an event to the stage's vertices; warnings go to the build.
+
+        Output and status events are dropped while no step has a vertex.
+        """
         match event:
             case progress.StepStarted():
                 self._start(event)
@@ -255,7 +264,12 @@ class StageVertices:
             self._step = None
 
     def _start(self, event: progress.StepStarted) -> None:
-        """Finish the current step, and start a vertex for the new step if it has a prefix."""
+        """Finish the current step, and start a vertex for the new step if it has a prefix.
+
+        The vertex follows the stage's previous one, shows the platform in a multi-platform build,
+        and gets further warnings. The step becomes the build's current instruction, unless one has
+        failed.
+        """
         self._finish()
         self._source_range = event.where
         if not self._owner.failed:
@@ -278,7 +292,10 @@ class StageVertices:
             self._step = None
 
     def _record_failure(self, event: progress.StepFailed) -> None:
-        """Record the first failed instruction. The vertex fails later, with the build's error."""
+        """Record the build's first failed instruction, or that this stage was cancelled.
+
+        The vertex fails later, with the build's error.
+        """
         if event.cancelled:
             self._cancelled = True
         elif not self._owner.failed:
@@ -286,6 +303,7 @@ class StageVertices:
             self._owner.where = self._source_range
 
     def _show_event(self, step: VertexProgress, event: progress.Event) -> None:
+        """Show a cache hit, output, notice or pull on the step, and with `explain` a miss."""
         match event:
             case progress.CacheUsed():
                 step.cached = True
@@ -300,7 +318,7 @@ class StageVertices:
 
 
 def _show_pull(step: VertexProgress, message: Mapping[str, Any]) -> None:
-    """Show a progress object of a pull as a layer's status line."""
+    """Show a progress object of a pull as a layer's status line; ignore other objects."""
     layer = str(message.get("id", ""))
     status = str(message.get("status", ""))
     if not layer or not status:
@@ -331,7 +349,10 @@ _REASON_TEMPLATES = {
 
 
 def format_cache_miss(reasons: Sequence[Reason]) -> str:
-    """Return the reasons for a cache miss as one line: "file app/x.py changed, ..."."""
+    """Return the reasons for a cache miss as one line: "file app/x.py changed, ...".
+
+    Shows at most five, followed by "and N more".
+    """
     descriptions = [_format_reason(reason) for reason in reasons[:MAX_REASONS_SHOWN]]
     omitted = len(reasons) - MAX_REASONS_SHOWN
     if omitted > 0:

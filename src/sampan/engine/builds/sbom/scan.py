@@ -55,7 +55,10 @@ def scan(tree: DirectoryTree) -> ScannedPackages:
 
 
 def _read_file(tree: DirectoryTree, entry: TarEntry) -> Iterator[Package]:
-    """Yield the packages that a package database, manifest or Go binary lists."""
+    """Yield the packages that a package database, manifest or executable Go binary lists.
+
+    Skips databases and manifests above `MAX_FILE_BYTES`.
+    """
     read = find_reader(entry.name)
     if read is not None:
         if entry.size_bytes <= MAX_FILE_BYTES:

@@ -121,6 +121,7 @@ class HoldInterrupted(Conflict):
 
 
 def _describe_source(source: DataLocation) -> str:
+    """Return the source's host path, or `volume NAME`."""
     return source.name if source.name.startswith("/") else f"volume {source.name}"
 
 
@@ -266,7 +267,12 @@ class DataClaims(Collaborator, kw_only=True):
             await self.starts.wait_until(lambda: self._find_conflict(claim) is None, remaining_s)
 
     def _find_conflict(self, claim: DataClaim) -> Conflict | None:
-        """Return the error that explains why the claim cannot be granted now, or None."""
+        """Return the error that explains why the claim cannot be granted now, or None.
+
+        A conflicting claim gives DataClaimed, except that an in-place ALONE claim ignores holders
+        that are waiting to freeze. A STILL claim also conflicts with a covered container that is
+        being updated, started or stopped.
+        """
         for other in filter(claim.conflicts_with, self._claims):
             # A copy that waits for an update to finish must not block that update's revert. The
             # copy scans all files again, so it treats the revert like any other write.
@@ -341,6 +347,7 @@ class DataClaims(Collaborator, kw_only=True):
             yield
 
     def _find_unrestored(self, container: Container) -> UnrestoredData | None:
+        """Return the first unrestored data that the container's cached mounts read or write."""
         mounts = self.users.get_cached_mounts(container)
         for data in self.unrestored:
             if affects_sources([data.place], mounts, include_readers=True):
@@ -376,7 +383,11 @@ class DataClaims(Collaborator, kw_only=True):
     async def _record_writer(
         self, writer: Container | None, mounts: ResolvedDataMounts, name: str = ""
     ) -> None:
-        """Record an outside writer in each uncommitted stop-first update whose data it shares."""
+        """Record an outside writer in each uncommitted stop-first update whose data it shares.
+
+        Without a `writer` container, records `name`. An update's own containers don't count. The
+        record is stored on a best-effort basis.
+        """
         for successor in self._list_stop_first_successors() if mounts else ():
             if writer and writer.id in {successor.id, successor.replacement_state.other}:
                 continue

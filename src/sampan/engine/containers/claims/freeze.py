@@ -93,7 +93,11 @@ class Freezes:
                         await self._pause(hold, container)
 
     async def _pause(self, hold: Hold, container: Container) -> None:
-        """Freeze one container; mark the hold as broken if it neither freezes nor exits."""
+        """Store one container's `frozen` flag, and freeze it.
+
+        Marks the hold as broken if the container neither freezes nor exits within a second. Raises
+        Unsupported if the engine cannot pause containers.
+        """
         read_privileges().require(PrivilegedFeature.PAUSE)
         task = self._tasks[container.id]
         self._frozen.add(container.id)
@@ -111,7 +115,10 @@ class Freezes:
                 hold.broken = f"{container.name} couldn't be paused"
 
     async def _release(self, hold: Hold) -> None:
-        """Remove the hold, and thaw its containers unless another hold covers them."""
+        """Remove the hold, and thaw its containers unless another hold covers them.
+
+        Always increments `release_count`.
+        """
         async with self._lock:
             try:
                 to_thaw = set(hold.pids)

@@ -79,7 +79,10 @@ class DataUsers(Collaborator, kw_only=True):
             return DataLocation(name, unresolved, is_remote=True)
 
     async def resolve_mounts(self, container: Container) -> ResolvedDataMounts:
-        """Resolve the container's volumes and bind mounts, and cache the result."""
+        """Resolve the container's volumes and bind mounts, except sockets.
+
+        Caches the result if the container is registered.
+        """
         mounts = []
         for point in container.mounts:
             if point.type in {"bind", "volume"}:
@@ -138,7 +141,11 @@ class DataUsers(Collaborator, kw_only=True):
         include_readers: bool = False,
         excluded_ids: Collection[str] = (),
     ) -> list[Container]:
-        """Return the active containers that may write to the data, except `excluded_ids`."""
+        """Return the active containers that may write to the data, except `excluded_ids`.
+
+        Active means running, starting or in an uncommitted update. `include_readers` is as in
+        `affects_sources`.
+        """
         await self.resolve_active_mounts()
         return [
             container

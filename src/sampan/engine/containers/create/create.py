@@ -182,7 +182,7 @@ class Creator(ContainerOperation, kw_only=True):
                 stack.enter_context(self.registry.reserve_name_or_undo(name, plan.container.id))
                 containers.append(replace(plan.container, name=name))
                 stack.enter_context(self.registry.track_pending(containers[-1]))
-            # wait: it may have missed these containers.
+            # Wait for a running image removal, which may have missed these containers.
             if self.registry.image_removal_lock.locked():
                 async with self.registry.image_removal_lock:
                     pass
@@ -201,7 +201,11 @@ class Creator(ContainerOperation, kw_only=True):
     async def _resolve(
         self, identifier: ContainerId, request: CreateRequest, image: Image | None
     ) -> tuple[Container, list[MountPlan]]:
-        """Build the container's record, and plan its mounts and networks."""
+        """Build the container's record, without name and mounts, and plan its mounts and networks.
+
+        Applies the engine's defaults and the image's config, and resolves links and `container:`
+        modes to IDs. The request is retained only with the update label.
+        """
         host = resolve.apply_host_defaults(resolve.read_host_settings(request), self.defaults)
         image_config = image.spec.config if image else ImageRunConfig()
         config = resolve.merge_config(
@@ -231,7 +235,10 @@ class Creator(ContainerOperation, kw_only=True):
         return container, plans
 
     def _check_host(self, host: HostSettings) -> Sequence[str]:
-        """Check runtime, security options, log driver and limits; return warnings."""
+        """Check runtime, security options, ID remapping, log driver and limits; return warnings.
+
+        Raises InvalidArgument.
+        """
         self.runtimes.get(host.Runtime)
         security_options.check_options(host.SecurityOpt)
         self.remapping.check(host)
@@ -267,6 +274,7 @@ class Creator(ContainerOperation, kw_only=True):
         return str(self.paths.log(identifier)) if has_file else ""
 
     def _choose_hostname(self, identifier: ContainerId, host: HostSettings) -> str:
+        """Return the default hostname: the host's, "" in `container:` mode, or the short ID."""
         if host.NetworkMode == "host":
             return self.hostname
         return "" if parse_container_mode(host.NetworkMode) is not None else shorten_id(identifier)
@@ -274,7 +282,8 @@ class Creator(ContainerOperation, kw_only=True):
     def _pin_namespaces(self, host: HostSettings) -> HostSettings:
         """Replace names in `container:<name>` modes with IDs, because names can be reused.
 
-        Raises InvalidArgument if the target of an IPC or PID mode does not exist.
+        A missing network target keeps its name. Raises InvalidArgument if the target of an IPC or
+        PID mode does not exist.
         """
         changes: dict[str, Any] = {}
         for field, must_exist in (("NetworkMode", False), ("IpcMode", True), ("PidMode", True)):
@@ -326,10 +335,10 @@ class Creator(ContainerOperation, kw_only=True):
         planned: Sequence[PlannedContainer],
         stack: ExitStack,
     ) -> None:
-        """Create volumes, directories and snapshots, then commit the records.
+        """Create volumes, directories and snapshots, populate them, then commit the records.
 
-        A failure undoes everything except named volumes. `stack` receives the holds on images and
-        volumes.
+        Each plan's `fill` runs last, and an OSError while populating raises SystemFailed. A failure
+        undoes everything except named volumes. `stack` receives the holds on images and volumes.
         """
         async with AsyncExitStack() as undo:
             records = []
@@ -398,7 +407,10 @@ class Creator(ContainerOperation, kw_only=True):
         return points
 
     def _prepare(self, containers: Sequence[Container]) -> list[Container]:
-        """Create container directories and snapshots; return the containers to `_populate`."""
+        """Create container directories and snapshots; return the containers to `_populate`.
+
+        Raises NotFound if an image was removed after planning.
+        """
         for image_id in {container.image_id for container in containers} - {resolve.NO_IMAGE}:
             self.images.get(Digest(image_id))  # raises if it was pruned after planning
         for container in containers:
@@ -442,7 +454,11 @@ class Creator(ContainerOperation, kw_only=True):
 
 
 def _list_platform_warnings(image: Image, *, is_explicit: bool) -> list[str]:
-    """Return warnings if the image is for another platform or can't run on this host."""
+    """Return warnings if the image is for another platform or can't run on this host.
+
+    With `is_explicit`, another platform alone is no warning. An image without an architecture has
+    none.
+    """
     if not image.spec.architecture:
         return []
     actual = image.spec.platform

@@ -39,7 +39,7 @@ def is_annotation(name: str) -> bool:
 def select_annotations(
     exporter: Exporter, level: str, platform: Platform | None = None
 ) -> dict[str, str]:
-    """Return the annotations of one level: for `platform`, or else for all platforms."""
+    """Return the annotations of one level by name; a `platform` omits other platforms' ones."""
     annotations = {}
     for name, value in exporter.Attrs.items():
         match = _ANNOTATION.fullmatch(name)

@@ -84,7 +84,10 @@ class AttestationInputs(Struct, frozen=True, kw_only=True):
 
 
 def parse_attestation_options(attributes: Mapping[str, str]) -> AttestationOptions:
-    """Parse the `attest:` attributes, by type. Raises Unsupported, InvalidArgument."""
+    """Parse the `attest:` attributes, by type; skip `disabled` and `inline-only` ones.
+
+    Raises Unsupported for an unknown type or option, and InvalidArgument for an invalid value.
+    """
     result = AttestationOptions()
     for kind, text in attributes.items():
         options = dict(part.partition("=")[::2] for part in text.split(",") if part)
@@ -144,7 +147,10 @@ def make_statement(kind: str, predicate: object, subjects: Mapping[str, str]) ->
 
 
 def make_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) -> dict[str, str]:
-    """Return an image's package URLs with its manifest's digest, as subjects of statements."""
+    """Return an image's package URLs with its manifest's hex digest, as subjects of statements.
+
+    An image without names has the single subject "_".
+    """
     platform = quote(str(image.spec.platform), safe="")
     purls = [f"{_format_purl(name)}?platform={platform}" for name in names] or ["_"]
     return dict.fromkeys(purls, get_hex(manifest))
@@ -153,9 +159,11 @@ def make_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) ->
 def make_provenance(
     inputs: AttestationInputs, *, reference: str, digests: Mapping[str, str]
 ) -> tuple[str, dict[str, object]]:
-    """Return the type and the content of the SLSA provenance predicate.
+    """Return the type and the content of the SLSA provenance predicate, finished now.
 
-    `digests` are those of the base images, by name, as registries know them.
+    Credentials in attributes are redacted. Only `mode=max` includes build arguments, labels, named
+    contexts and the Dockerfile. `digests` are those of the base images, by name, as registries know
+    them.
     """
     is_max = inputs.attested.provenance == "max"
     args = {
@@ -227,7 +235,7 @@ def _convert_to_v02(metadata: Mapping[str, Any]) -> dict[str, object]:
 
 
 def _describe_base(name: str, image: Image, digest: str) -> dict[str, object]:
-    """Describe a base image for a provenance attestation: package URL and digest."""
+    """Return a base image's `uri` (package URL) and `digest`, which defaults to the image's id."""
     platform = quote(str(image.spec.platform), safe="")
     base_digest = Digest(digest) if digest else image.id
     try:
@@ -238,5 +246,6 @@ def _describe_base(name: str, image: Image, digest: str) -> dict[str, object]:
 
 
 def _format_purl(name: Reference) -> str:
+    """Return `pkg:docker/NAME@VERSION`, where the version is the tag, digest or "latest"."""
     familiar = quote(name.familiar_name, safe="/")
     return f"pkg:docker/{familiar}@{name.tag or name.digest or 'latest'}"

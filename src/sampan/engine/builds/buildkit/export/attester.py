@@ -58,7 +58,7 @@ class Attester(Struct, frozen=True):
         }
 
     def _list_predicates(self, image: Image, platform: Platform) -> list[tuple[str, str, object]]:
-        """Return file name, type and content of each predicate."""
+        """Return file name, type and content of each predicate: provenance, then the SBOMs."""
         predicates: list[tuple[str, str, object]] = []
         if self.facts is not None and self.facts.attested.provenance:
             inputs = self.facts.for_platform(platform)

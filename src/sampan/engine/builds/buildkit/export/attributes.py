@@ -79,7 +79,8 @@ class AttributeUnsupported(Unsupported):
 def check_attributes(exporter: Exporter) -> None:
     """Check that the exporter's type supports each attribute and value.
 
-    Raises AttributeUnsupported.
+    Annotations are allowed except for `local` and `tar`. Raises AttributeUnsupported, and
+    InvalidCompressionOptions.
     """
     allowed = next(attributes for kinds, attributes in _ALLOWED.items() if exporter.Type in kinds)
     for name, value in exporter.Attrs.items():
@@ -93,7 +94,7 @@ def check_attributes(exporter: Exporter) -> None:
 
 
 def parse_exporter_format(exporter: Exporter) -> LayerFormat:
-    """Return the requested compression and media types.
+    """Return the requested compression and media types, which are OCI's by default.
 
     Raises InvalidCompressionOptions for incompatible values.
     """

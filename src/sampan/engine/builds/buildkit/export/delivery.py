@@ -65,7 +65,10 @@ class ResultSender(StoreUser, kw_only=True):
     async def _push(
         self, named_image: NamedImage, name: Reference, call: ExportCall, vertex: VertexProgress
     ) -> Digest | None:
-        """Push the image under one name, and return its digest in the registry."""
+        """Push the image under one name, and return its digest in the registry, if reported.
+
+        Shows the progress on `vertex`. Records the digest locally unless `store=false`.
+        """
         client = SessionCredentials(partial(self.sessions.get, call.session))
         aux: Mapping[str, Any] = {}
         async for item in self.pusher.push_image(
@@ -113,7 +116,7 @@ class ResultSender(StoreUser, kw_only=True):
 
 
 def make_exporter_response(top: Descriptor) -> dict[str, str]:
-    """Return the entries of the exporter's response that describe the top manifest."""
+    """Return `containerimage.digest` and `containerimage.descriptor` (base64 JSON) for `top`."""
     return {
         "containerimage.digest": top.digest,
         "containerimage.descriptor": b64encode(msgspec.json.encode(top)).decode(),
@@ -121,7 +124,11 @@ def make_exporter_response(top: Descriptor) -> dict[str, str]:
 
 
 def _report_push_progress(item: Mapping[str, Any], name: Reference, vertex: VertexProgress) -> None:
-    """Show one progress object of a push as a layer's status line."""
+    """Show one progress object of a push as a layer's status line.
+
+    Ignores objects without a layer, "Preparing" and "Waiting". Any status but "Pushing" completes
+    the line.
+    """
     detail = item.get("progressDetail") or {}
     layer = str(item.get("id", ""))
     text = str(item.get("status", ""))

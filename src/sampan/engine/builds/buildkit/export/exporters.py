@@ -42,7 +42,10 @@ _VERTEX_TITLES = {
 
 
 def list_exporters(request: SolveRequest) -> list[Exporter]:
-    """Return the request's exporters, checked. Raises Unsupported, InvalidArgument."""
+    """Return the request's exporters, or else its deprecated single one, after checking them.
+
+    Raises Unsupported, InvalidArgument.
+    """
     exporters = list(request.Exporters)
     if not exporters and request.ExporterDeprecated:
         exporters = [Exporter(request.ExporterDeprecated, request.ExporterAttrsDeprecated)]
@@ -71,9 +74,10 @@ class ResultExporter(ResultWriter, kw_only=True):
         session: str,
         vertices: Vertices,
     ) -> Mapping[str, str]:
-        """Run each exporter, and return the response for the client.
+        """Run each exporter in its own progress vertex, and return the merged response.
 
-        Raises the failures of the registry or the client.
+        For a single image, both digest keys default to the image's id. Raises the failures of the
+        registry or the client.
         """
         attester = await make_attester(result, self.builds)
         response: dict[str, str] = {}
@@ -98,7 +102,11 @@ class ResultExporter(ResultWriter, kw_only=True):
         return response
 
     async def _export_to_store(self, call: ExportCall, vertex: VertexProgress) -> dict[str, str]:
-        """Tag the image, publish its events, push it if requested, and return the response."""
+        """Tag the image, publish its events, push it if requested, and return the response.
+
+        An image without tags is exempt from cache prunes, unless `store=false`. A manifest is
+        written only if an index, a digest or a layer format needs it.
+        """
         result = call.result
         exporter = call.exporter
         vertex.update_status("exporting layers", done=True)

@@ -79,7 +79,10 @@ async def send_files(
 
 
 def write_tar(tree: FileTree, max_mtime_ns: int | None, out: BlockingSink) -> None:
-    """Write a tree as a tar; equal trees give equal bytes. Blocks."""
+    """Write a tree as a tar; equal trees give equal bytes.
+
+    Blocks. Mtimes are clamped to `max_mtime_ns` and truncated to seconds.
+    """
     writer = TarWriter(out)
     for entry in _list_entries(tree, max_mtime_ns):
         truncated_ns = entry.mtime_ns // NANOS * NANOS
@@ -89,7 +92,10 @@ def write_tar(tree: FileTree, max_mtime_ns: int | None, out: BlockingSink) -> No
 
 
 def _list_entries(tree: FileTree, max_mtime_ns: int | None) -> list[TarEntry]:
-    """Return the entries to send; further names of a file become hard links."""
+    """Return the entries of sendable kinds, with mtimes clamped to `max_mtime_ns`.
+
+    Further names of a file become hard links.
+    """
     entries = []
     first_names: dict[Hashable, str] = {}
     for entry in walk(tree, ""):

@@ -34,7 +34,10 @@ class FilesExporter(Collaborator, kw_only=True):
     workers: Workers
 
     async def send(self, call: ExportCall) -> None:
-        """Send the result's files to the client. Raises DuplicateFile, and the client's failure."""
+        """Send the result's files to the client: as one archive for `tar`, else one by one.
+
+        Mtimes are clamped to the build's epoch. Raises DuplicateFile, and the client's failure.
+        """
         caller = await self.sessions.get(call.session)
         epoch_ns = call.result.epoch_ns
         async with AsyncExitStack() as stack:
@@ -57,7 +60,11 @@ class FilesExporter(Collaborator, kw_only=True):
             )
 
     async def _build_tree(self, call: ExportCall, stack: AsyncExitStack) -> FileTree:
-        """Return one tree with the files of all platforms, and their attestations."""
+        """Return one tree with the files of all platforms, and their attestations.
+
+        The images remain mounted until `stack` closes. Without platform directories, the
+        attestations of several platforms have the platform in their names. Raises DuplicateFile.
+        """
         result = call.result
         exporter = call.exporter
         is_split = result.by_platform
@@ -88,6 +95,7 @@ class FilesExporter(Collaborator, kw_only=True):
 
 
 def _hash_files(tree: FileTree) -> dict[str, str]:
+    """Return the digest of each regular file, by path."""
     return {
         entry.name: tree.digest(entry) for entry in walk(tree, "") if entry.kind is TarKind.REGULAR
     }
@@ -96,7 +104,7 @@ def _hash_files(tree: FileTree) -> dict[str, str]:
 def _make_attestation_tree(
     statements: Mapping[str, bytes], exporter: Exporter, suffix: str
 ) -> FileTree:
-    """Return attestations as files, with the exporter's prefix and `suffix` in their names."""
+    """Return attestations as files named PREFIX + STEM + `suffix` + EXTENSION, with mode 0600."""
     prefix = exporter.Attrs.get("attestation-prefix", "")
     files = FlatTree()
     for name, text in statements.items():

@@ -56,7 +56,7 @@ class ResultWriter(IndexWriter, kw_only=True):
     def write(self, call: ExportCall, lease: Lease, naming: ImageNaming = NO_NAMES) -> StoredResult:
         """Write the result's manifest or index, and give it its names: the commit point.
 
-        Raises OciMediaTypesRequired.
+        Raises OciMediaTypesRequired, and IndexAnnotationsUnsupported.
         """
         result = call.result
         exporter = call.exporter
@@ -109,8 +109,8 @@ class ResultWriter(IndexWriter, kw_only=True):
     def annotate(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
         """Store and return the image with exactly these annotations, replacing earlier ones.
 
-        With `oci`, the image gets an OCI manifest even without annotations; other images get a
-        manifest when they are pushed.
+        With `oci`, the image gets an OCI manifest even without annotations. With neither, a pulled
+        image or one without a manifest is returned unchanged.
         """
         existing = find_manifest(self.content, image)
         if existing is None or not image.built_here:
@@ -140,8 +140,9 @@ class ResultWriter(IndexWriter, kw_only=True):
 
 
 def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
-    """Raise OciMediaTypesRequired for attestations and annotations, which Docker's index can't
-    hold.
+    """Raise OciMediaTypesRequired for attestations, or annotations outside the manifests.
+
+    Docker's manifest list can't hold them.
     """
     if result.attested:
         raise OciMediaTypesRequired("attestations")

@@ -46,7 +46,11 @@ def list_names(exporter: Exporter) -> list[Reference]:
 
 
 def plan_naming(exporter: Exporter) -> ImageNaming:
-    """Return the names that an image gets here and is pushed under. Raises InvalidArgument."""
+    """Return the names that an image gets here and is pushed under.
+
+    Raises InvalidArgument for an invalid name, a push without a name, or a tagged name pushed by
+    digest.
+    """
     requested = _parse_names(exporter)
     is_pushed = is_enabled(exporter, "push")
     if is_pushed and not requested:

@@ -93,7 +93,10 @@ async def _scan_image(
     options: AttestationOptions,
     vertex: VertexProgress,
 ) -> tuple[GeneratedSbom, ...]:
-    """Run the generator with the image's files mounted, and return the scans that it wrote."""
+    """Run the generator with the image's files mounted, and return the scans that it wrote.
+
+    Its output goes to `vertex`. Raises RunFailed for a nonzero exit status, and BadScan.
+    """
     config = generator.spec.config
     argv = (*(config.Entrypoint or ()), *(config.Cmd or ()))
     if not argv:
@@ -132,7 +135,10 @@ async def _show_output(vertex: VertexProgress, data: bytes, is_stderr: bool) -> 
 
 
 def _read_scans(directory: Path, generator: str) -> tuple[GeneratedSbom, ...]:
-    """Read the scans in a directory, that of the build result first. Raises BadScan."""
+    """Read the scans in a directory, that of the build result first.
+
+    Raises BadScan if there is none, or one is invalid.
+    """
     names = [path.name for path in directory.iterdir()]
     names.sort(key=lambda name: (name.partition(".")[0] != _CORE_SCAN_NAME, name))
     if not names:
@@ -141,9 +147,10 @@ def _read_scans(directory: Path, generator: str) -> tuple[GeneratedSbom, ...]:
 
 
 def _read_scan(directory: Path, name: str, generator: str) -> GeneratedSbom:
-    """Read and validate an untrusted scan result. Raises BadScan.
+    """Read and validate an untrusted scan result.
 
-    Symlinks cannot escape `directory`.
+    Symlinks cannot escape `directory`. Raises BadScan unless it is a regular `.spdx.json` file of
+    at most 40 MiB, with an in-toto SPDX statement that has no subjects.
     """
     # The name is used for an exported file, next to provenance.json.
     if not name.endswith(_SCAN_SUFFIX):

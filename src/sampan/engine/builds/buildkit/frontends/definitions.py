@@ -49,7 +49,11 @@ _SESSION_ATTRIBUTE = "local.session"
 async def solve_definition(
     jobs: BuildJobs, definition: Definition, call: BuildCall
 ) -> FrontendResult:
-    """Run the operations of a definition, and return its result as an image. Raises CallFailed."""
+    """Run the operations of a definition, and return its result as an image.
+
+    On an error, fails the progress vertices and raises CallFailed with the failed operation's
+    source lines.
+    """
     failed: list[Vertex] = []
     try:
         async with jobs.open(call) as job:
@@ -96,7 +100,11 @@ async def fetch_source(
 
 
 def apply_image_config(images: ImageStore, state: ImageState, config: bytes) -> ImageState:
-    """Store an image with the files of `state` and the client's configuration. Blocks."""
+    """Store an image with the files of `state` and the client's configuration.
+
+    Blocks. Keeps the state's history, and its platform if the configuration has none. Raises
+    InvalidArgument for an empty state.
+    """
     image = state.image
     if image is None:
         raise InvalidArgument("an empty image has no configuration")
@@ -155,7 +163,10 @@ class _LocalSource(Struct, frozen=True):
         return await self.files.fetch_directory(f"[internal] load {name}", name, selection)
 
     def _parse_list(self, attribute: str) -> list[str]:
-        """Decode a source attribute as a JSON list of strings; empty if it is absent."""
+        """Decode a source attribute as a JSON list of strings; empty if it is absent.
+
+        Raises InvalidArgument.
+        """
         text = self.source.attrs.get(attribute, "")
         try:
             return msgspec.json.decode(text, type=list[str] | None) or [] if text else []
@@ -171,7 +182,10 @@ class _RemoteSource(Struct, frozen=True):
     job: BuildJob
 
     async def tree(self, *, include_all: bool) -> FileTree:
-        """Clone, download or receive the source, and return its files."""
+        """Clone, download or receive the source, and return its files; ignores `include_all`.
+
+        Raises DownloadMismatch if a download doesn't match `http.checksum`.
+        """
         address = self.address
         job = self.job
         if isinstance(address, GitUrl):
@@ -191,7 +205,7 @@ class _RemoteSource(Struct, frozen=True):
         return self._make_tree(download)
 
     def _make_tree(self, file: Downloaded) -> FileTree:
-        """Return a tree of this one file; the attributes may set its name and mode."""
+        """Return a tree of this one file; attributes may set its name and mode (default 0600)."""
         name = Path(self.attributes.get("http.filename", "") or file.name).name
         mode = 0o600
         with suppress(ValueError):

@@ -67,7 +67,8 @@ async def build_dockerfile(
 ) -> FrontendResult:
     """Build a Dockerfile, answer a subrequest, or return the custom frontend that it names.
 
-    Raises CallFailed with the message and details that BuildKit clients display.
+    Warns about unknown attributes, and exports the requested caches. Raises CallFailed with the
+    message and details that BuildKit clients display.
     """
     try:
         options = parse_options(frontend, attributes)
@@ -112,7 +113,11 @@ async def build_dockerfile(
 async def _read_dockerfile(
     files: ClientFiles, options: FrontendOptions, posted: PostedUploads
 ) -> tuple[ContextTree | None, DockerfileText]:
-    """Return the context, unless it is a client directory, and the Dockerfile."""
+    """Return the context, or None if it is a client directory, and the Dockerfile.
+
+    The Dockerfile is read from a fetched context, unless the client supplies it separately. Client
+    directories are checked against the source policy.
+    """
     job = files.job
     tree = None
     if (path := await _fetch_context(job, options, posted)) is not None:
@@ -133,7 +138,10 @@ async def _read_dockerfile(
 async def _fetch_context(
     job: BuildJob, options: FrontendOptions, posted: PostedUploads
 ) -> Path | None:
-    """Return the path of a context that is another build's result, an upload or a URL."""
+    """Fetch a context that is another build's result, an upload or a URL, and return its path.
+
+    Returns None for a client directory.
+    """
     url = options.remote
     if options.context_directory in job.call.inputs:
         state = await job.builds.workers.run(get_input, job, options.context_directory)
@@ -180,7 +188,10 @@ def _handle_subrequest(
 
 
 def _parse(source: DockerfileText, target: str, vertices: Vertices) -> Dockerfile:
-    """Parse the file, check that it has the target, and give its text to `vertices`."""
+    """Parse the file, check that it has the target, and give its text to `vertices`.
+
+    Raises CallFailed with the offending lines, also for an empty file.
+    """
     try:
         if not source.text:
             raise EmptyDockerfile(source.name)
@@ -229,7 +240,11 @@ async def _build_platforms(
     spec: BuildSpec,
     context: BuildContext,
 ) -> FrontendResult:
-    """Build an image for each platform, one after the other, then export the caches."""
+    """Build an image for each platform, one after the other, then export the caches.
+
+    Warns about unused build arguments. On an error, fails the progress vertices and raises
+    CallFailed with the Dockerfile's lines.
+    """
     vertices = job.call.vertices
     started_ns = gotime.now_ns()
     states = []

@@ -51,7 +51,10 @@ class InvalidFrontend(InvalidArgument):
 
 
 def is_built_in(name: str) -> bool:
-    """Return whether the image is docker/dockerfile, which the built-in frontend replaces."""
+    """Return whether the image is docker/dockerfile, which the built-in frontend replaces.
+
+    Any registry and version counts, and so does docker/dockerfile-upstream.
+    """
     try:
         reference = parse_reference(name)
     except InvalidArgument:
@@ -65,9 +68,10 @@ async def run_frontend_image(
     attributes: Mapping[str, str],
     worker: WorkerRecord,
 ) -> None:
-    """Run a frontend's image until it has returned a result or exits.
+    """Run a frontend's image, with 2 GiB of memory, until it has returned a result or exits.
 
-    Raises InvalidFrontend, Unsupported, and what pulling the image raises.
+    The `attest:` attributes are withheld from it. Raises InvalidFrontend, Unsupported, and what
+    pulling the image raises.
     """
     attributes = {
         name: value for name, value in attributes.items() if not name.startswith(ATTEST_PREFIX)
@@ -150,7 +154,10 @@ class FrontendConnection:
             return error.message
 
     async def _wait_for_disconnect_or_idle(self) -> str:
-        """Wait until the frontend disconnects or is idle too long, and return the reason."""
+        """Wait until the frontend disconnects or is idle too long, and return the reason.
+
+        After a disconnect, waits another `_EXIT_GRACE_S`, so that the program can exit first.
+        """
         while not self._disconnected.is_set():
             calls = self._calls
             with suppress(TimeoutError):
@@ -178,7 +185,10 @@ class FrontendConnection:
 def _check_capabilities(
     name: str, image: Image, attributes: Mapping[str, str], call: BuildCall
 ) -> None:
-    """Raise Unsupported if a required capability is missing from the image's label."""
+    """Raise Unsupported if a required capability is missing from the image's label.
+
+    Required are those in `frontend.caps`, and support for inputs if the call has any.
+    """
     required = _parse_capabilities(attributes.get("frontend.caps", ""))
     if call.inputs:
         required.add(_INPUTS_CAPABILITY)
@@ -201,7 +211,7 @@ def _choose_network(image: Image) -> str:
 def _make_environment(
     image: Image, attributes: Mapping[str, str], session: str, worker: WorkerRecord
 ) -> dict[str, str]:
-    """Return the environment variables from which a BuildKit frontend reads its options."""
+    """Return a frontend's environment: the image's, plus BuildKit's options, session and worker."""
     workers = [
         {
             "id": worker.ID,

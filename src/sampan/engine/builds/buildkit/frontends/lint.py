@@ -41,7 +41,10 @@ def describe_lint(
     excluded: Callable[[str], bool] | None,
     environment_of: EnvironmentOf | None = None,
 ) -> Mapping[str, bytes]:
-    """Lint a Dockerfile and return the response metadata, which includes any error."""
+    """Lint a Dockerfile and return the response metadata; an error is included, not raised.
+
+    The status code is 1 if there is any warning or error.
+    """
     linted = LintResult((), is_error=False)
     failure = None
     try:

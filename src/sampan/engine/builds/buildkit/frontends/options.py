@@ -166,7 +166,10 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
 
 
 def _check_supported(attributes: Mapping[str, str]) -> None:
-    """Raise for attributes that this engine doesn't support."""
+    """Raise Unsupported for an unknown subrequest or an unsupported attribute with a value.
+
+    Raises BadAttribute for an invalid `image-resolve-mode`.
+    """
     request = attributes.get("requestid", "")
     if request and request not in SUBREQUESTS:
         raise Unsupported(f"the frontend request {request} is not supported by this engine")
@@ -184,7 +187,10 @@ def _is_known(name: str) -> bool:
 
 
 def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
-    """Return the cache sources in `cache-imports`, or else those in `cache-from`."""
+    """Return the cache sources in `cache-imports`, or else the registry names in `cache-from`.
+
+    Raises BadAttribute.
+    """
     names = filter(None, attributes.get("cache-from", "").split(","))
     imports = [CacheOption(REGISTRY, {"ref": name}) for name in names]
     text = attributes.get("cache-imports", "")
@@ -228,7 +234,7 @@ def parse_host_settings(attributes: Mapping[str, str]) -> HostSettings:
 
 
 def _parse_extra_hosts(text: str) -> list[str]:
-    """Convert `name=address,...` to Docker's `name:address`."""
+    """Convert `name=address,...` to Docker's `name:address`. Raises BadAttribute."""
     hosts = []
     for entry in filter(None, text.split(",")):
         name, equals, address = entry.partition("=")
@@ -239,7 +245,10 @@ def _parse_extra_hosts(text: str) -> list[str]:
 
 
 def _parse_ulimits(text: str) -> list[Ulimit]:
-    """Parse `name=soft:hard,...`."""
+    """Parse `name=soft[:hard],...`; the hard limit defaults to the soft one.
+
+    Raises BadAttribute.
+    """
     ulimits = []
     for entry in filter(None, text.split(",")):
         name, _, limits = entry.partition("=")
@@ -250,6 +259,7 @@ def _parse_ulimits(text: str) -> list[Ulimit]:
 
 
 def _parse_number(name: str, text: str) -> int:
+    """Parse an integer, or "" as 0. Raises BadAttribute for the attribute `name`."""
     try:
         return int(text or "0")
     except ValueError:

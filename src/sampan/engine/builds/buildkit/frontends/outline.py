@@ -178,6 +178,7 @@ class _ArgCollector:
 def _list_mounts(
     stage: DockerfileStage, expand_word: Expand
 ) -> Iterator[tuple[RunMount, SourceRange]]:
+    """Yield each mount of the stage's RUN instructions, expanded, with its source lines."""
     for instruction in stage.instructions:
         if isinstance(instruction, kinds.RunInstruction):
             for fields in instruction.mounts:
@@ -187,7 +188,11 @@ def _list_mounts(
 def _list_secrets_or_agents(
     mounts: list[tuple[RunMount, SourceRange]], kind: MountKind
 ) -> list[_SecretOrAgent]:
-    """List the distinct secrets or SSH agents, depending on `kind`, that the mounts use."""
+    """List the distinct secrets or SSH agents, depending on `kind`, that the mounts use.
+
+    The first mount of each counts. Without an id, an agent is "default", and a secret is named
+    after its target file.
+    """
     mounts_by_id: dict[str, _SecretOrAgent] = {}
     for mount, source_range in mounts:
         if mount.kind is kind:
@@ -235,6 +240,7 @@ def _make_metadata(result: object, text: str) -> Mapping[str, bytes]:
 
 
 def _render_outline(outline: _Outline) -> str:
+    """Render the target, arguments, secrets and SSH agents as tables, omitting empty ones."""
     parts = []
     if outline.name or outline.description:
         rows = [("TARGET:", outline.name or "(default)")]
@@ -251,6 +257,7 @@ def _render_outline(outline: _Outline) -> str:
 
 
 def _render_table(rows: Sequence[Sequence[str]]) -> str:
+    """Render rows as lines of left-aligned columns, three spaces apart."""
     widths = [max(map(len, column)) + 3 for column in zip(*rows, strict=True)]
     cells = (
         "".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) for row in rows

@@ -2,7 +2,7 @@
 
 Platforms are built sequentially from one context. Platform-independent steps, such as
 cross-compilers under `FROM --platform=$BUILDPLATFORM`, are cached after the first platform. The
-result has a reference for each platform and is exported as an index (manifests.py).
+result has a reference for each platform and is exported as an index (export/manifests.py).
 
     context:NAME::linux/arm64      a named context for that platform only
 """
@@ -31,7 +31,8 @@ def split_by_platform(
 ) -> Iterator[tuple[BuildSpec, Path]]:
     """Yield a spec and a newly created directory under `scratch` for each platform.
 
-    If `platforms` is empty, yields `spec` and `scratch` unchanged.
+    Each spec has that platform's named contexts, and the platform appended to its name. If
+    `platforms` is empty, yields `spec` and `scratch` unchanged.
     """
     if not platforms:
         yield spec, scratch

@@ -44,7 +44,8 @@ class ClientContainer(Struct, frozen=True):
     async def start(self, request: InitMessage) -> ContainerProcess:
         """Start a process in the container, with the requested secrets in its environment.
 
-        Raises InvalidArgument if there is no command, NotEntitled, SecretMissing or LaunchFailed.
+        PATH, and TERM with a terminal, get defaults; a missing optional secret is empty. Raises
+        InvalidArgument if there is no command, NotEntitled, SecretMissing or LaunchFailed.
         """
         meta = request.Meta
         if meta is None or not meta.args:

@@ -27,13 +27,14 @@ class DeferredFailures:
         self._statuses: OrderedDict[str, Status] = OrderedDict()
 
     def defer(self, build: RunningBuild, error: CallFailed, *, immediate: bool) -> Result:
-        """Record a process failure and return a placeholder result.
+        """Record a process failure, in `build` too, and return a placeholder result.
 
-        Appends the failed step's details to `error`. Raises `error` instead if `immediate` is set,
-        if it is not a process failure, or if the details are too large.
+        Only the last `_MAX_FAILURES` are known to other builds. Appends the failed step's details
+        to `error`. Raises `error` instead if `immediate` is set, if it is not a process failure, or
+        if the details are too large.
         """
         details = error.status.details
-        # Else another build added it.
+        # If the detail exists, another build added it.
         if all(detail.type_url != SOLVE_DETAIL_TYPE for detail in details):
             step = find_failed_step(error)
             if step is None or build.failed_steps is None:

@@ -81,7 +81,7 @@ class FailedStepSnapshots:
         return AnyValue(SOLVE_DETAIL_TYPE, msgspec.json.encode(solve))
 
     def _get_source(self, step: FailedStep, index: int) -> "ImageState | _ActiveSnapshot":
-        """Return the state behind the failed step's mount at `index`."""
+        """Return the state behind the failed step's mount at `index`; empty without an input."""
         if index in step.files:
             return _ActiveSnapshot(ImageState(), step.files[index])
         input_index = step.program.mounts[index].source
@@ -130,6 +130,7 @@ class _ActiveSnapshot(Struct, frozen=True):
 
 
 def _encode_program(program: Program) -> dict[str, object]:
+    """Return the `meta`, `network` and `security` fields of an ExecOp, in protobuf's JSON."""
     return {
         "meta": {
             "args": program.argv,
@@ -143,6 +144,7 @@ def _encode_program(program: Program) -> dict[str, object]:
 
 
 def _encode_mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
+    """Return an ExecOp's mount in protobuf's JSON; with `in_files`, its selector is "files"."""
     encoded: dict[str, object] = {
         "dest": mount.target,
         "readonly": mount.readonly,

@@ -115,9 +115,10 @@ def read_file(root: Path, path: str, span: FileRange) -> bytes:
 
 
 def list_directory(root: Path, path: str, pattern: str) -> list[TarEntry]:
-    """List the directory `path` within `root`, filtered by `pattern` unless it is empty.
+    """List the directory `path` within `root`, sorted, and filtered by a non-empty `pattern`.
 
-    Raises BuildPathNotFound, InvalidArgument.
+    Doesn't follow the entries' symlinks. Raises BuildPathNotFound, or InvalidArgument if `path` is
+    not a directory or contains a socket.
     """
     matches = make_matcher(pattern) if pattern else None
     entries = []

@@ -88,6 +88,7 @@ Request = TypeVar("Request", bound=Message)
 
 @cache
 def _encode_capabilities() -> bytes:
+    """Return an encoded PongResponse with all frontend and LLB capabilities enabled."""
     frontend = [CapabilityRecord(name, Enabled=True) for name in FRONTEND_CAPABILITIES]
     llb = [CapabilityRecord(name, Enabled=True) for name in LLB_CAPABILITIES]
     return encode(PongResponse(frontend, llb))
@@ -157,7 +158,8 @@ class _BuildCalls(Struct, frozen=True):
     async def solve(self, request: FrontendRequest) -> Message:
         """Run a frontend or a definition, and return a reference to the result.
 
-        A process failure is reported when the result is used, unless `Evaluate` is set.
+        With neither, the reference is empty. Starts retaining failed steps. A process failure is
+        reported when the result is used, unless `Evaluate` is set.
         """
         self.containers.retain_failed_steps(self.build)
         try:
@@ -172,7 +174,11 @@ class _BuildCalls(Struct, frozen=True):
         return FrontendResponse(result=result)
 
     async def _run_frontend(self, request: FrontendRequest) -> Result:
-        """Run the requested frontend, and register its result under a new reference."""
+        """Run the requested frontend, and register its result under a new reference.
+
+        A multi-platform result gets a reference for each platform, and a subrequest's an empty one.
+        The metadata includes the image's config.
+        """
         build = self.build
         options = request.FrontendOpt
         inputs = request.FrontendInputs
@@ -194,7 +200,11 @@ class _BuildCalls(Struct, frozen=True):
     async def _run_definition(
         self, definition: Definition, imports: Sequence[CacheEntry]
     ) -> Result:
-        """Solve an LLB definition, and register its result under a new reference."""
+        """Solve an LLB definition, and register its result under a new reference.
+
+        A definition that is a single non-image source is only fetched, and solved when it is
+        needed.
+        """
         build = self.build
         identifier = random_id()[:24]
         tree = await build.run_task(fetch_source, self.bridge.jobs, definition, build)
@@ -233,6 +243,7 @@ class _BuildCalls(Struct, frozen=True):
     # --- files of results -------------------------------------------------------------------
 
     async def stat(self, request: StatFileRequest) -> Message:
+        """Describe a path in one of the build's results, following symlinks."""
         tree = await self._open_tree(request.Ref)
         return StatFileResponse(make_stat(await self._workers.run(stat_tree, tree, request.Path)))
 
@@ -319,9 +330,11 @@ class _BuildCalls(Struct, frozen=True):
         returned.exception()  # mark as retrieved: Solve reports it, but may have ended
 
     async def _collect_results(self, result: Result) -> FrontendResult | None:
-        """Combine the results that a Return request refers to; None if there are none.
+        """Combine the results that a Return request refers to.
 
-        Sources that were only fetched are solved now. Raises CallFailed for a deferred failure.
+        If there are none, returns only its metadata, or None. Sources that were only fetched are
+        solved now, and a config without a reference gives an empty image. Raises CallFailed for a
+        deferred failure.
         """
         build = self.build
         run = self.bridge.run_definition

@@ -112,7 +112,11 @@ class _Process:
             await self._input.put(message.File)
 
     async def run(self, starting: Awaitable[ContainerProcess], request: InitMessage) -> None:
-        """Start the process, forward its output, and send its exit status or error."""
+        """Start the process, forward its output, and send its exit status or error.
+
+        Always sends Started first, and finally an EOF for each requested output, Exit and Done.
+        Errors are sent in Exit, not raised.
+        """
         open_fds = {1, 2} & set(unpack_integers(request.Fds))
         exit_message = ExitMessage()
         try:
@@ -138,7 +142,8 @@ class _Process:
     async def _relay_io(self, process: ContainerProcess, open_fds: set[int]) -> int:
         """Relay input, signals and output until the process exits, and return its exit code.
 
-        Kills the process on cancellation or error.
+        Output for descriptors outside `open_fds` is dropped. Kills the process on cancellation or
+        error.
         """
         tasks = [
             asyncio.ensure_future(self._forward_stdin(process)),
@@ -183,6 +188,7 @@ class _Process:
 
 
 async def _kill(process: ContainerProcess) -> None:
+    """Send SIGKILL to the process, and ignore a SampanError."""
     with suppress(SampanError):  # it has just ended
         await process.kill(signal.SIGKILL)
 

@@ -53,9 +53,10 @@ def select_client_metadata(result: Result) -> dict[str, bytes]:
 def join_results(
     results: Mapping[str, FrontendResult], result: Result, configure: Configure
 ) -> FrontendResult:
-    """Join results by platform into one, and add the returned configurations. Blocks.
+    """Join results by platform into one, and add the returned configurations.
 
-    Raises InvalidArgument.
+    Blocks. The `frontend.*` metadata becomes its `answers`, and platforms keep the frontend's
+    order. A result of the built-in frontend is returned unchanged. Raises InvalidArgument.
     """
     first = next(iter(results.values()))
     if all(platform_result is first for platform_result in results.values()) and not first.is_llb:

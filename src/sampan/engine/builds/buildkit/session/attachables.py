@@ -48,7 +48,11 @@ class SessionCredentials:
         self._get_caller = get_caller
 
     async def for_domain(self, domain: str) -> Credentials:
-        """Request a registry's credentials from the client; anonymous if it has none."""
+        """Request a registry's credentials from the client; anonymous if it has none.
+
+        Docker Hub is requested by its registry host. A secret without a user name is an identity
+        token.
+        """
         caller = await self._get_caller()
         if not caller.supports(CREDENTIALS):
             return ANONYMOUS
@@ -126,7 +130,7 @@ class SessionAgents:
 
 
 def _bind(path: Path) -> socket.socket:
-    """Return a socket bound at `path`, which may be longer than the limit of 107 bytes."""
+    """Return a socket bound at `path` with mode 0600; the path may exceed 107 bytes."""
     dir_fd = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
     sock = socket.socket(socket.AF_UNIX)
     try:

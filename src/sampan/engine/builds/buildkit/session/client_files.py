@@ -95,7 +95,10 @@ class ClientFiles(Struct, frozen=True):
         copy: ContextCopy | None = None,
         kind: str = "context",
     ) -> ContextTree:
-        """Transfer a client's directory, shown as a progress step called `title`."""
+        """Transfer a client's directory, shown as a progress step called `title`.
+
+        Reuses and updates `copy`, if given. The tree is closed when the job ends.
+        """
         job = self.job
         label = f"transferring {kind}:"
         size_bytes = 0
@@ -133,7 +136,11 @@ class FetchedContext(Collaborator):
     _trees: dict[bool, ContextTree] = field(default_factory=dict)
 
     async def tree(self, *, include_all: bool) -> FileTree:
-        """Fetch the context without ignored files: the needed paths, or all paths on request."""
+        """Fetch the context without ignored files: the needed paths, or all paths on request.
+
+        Each of the two is fetched only once. If no path is needed, returns an empty tree without a
+        transfer.
+        """
         include_all = include_all or self.only is None
         if not include_all and not self.only:
             return FlatTree()  # an empty path list would request everything
@@ -162,7 +169,8 @@ def list_ignore_patterns(text: str) -> list[str]:
 def list_source_paths(file: Dockerfile, name: str = "") -> list[str] | None:
     """Return the paths that instructions read from the context, or from the context `name`.
 
-    Return None if all of it is needed, or if variables hide the paths.
+    A path is cut at its first `**`. Returns None if all of the context is needed, or if a path has
+    a variable or `..`.
     """
     paths: dict[str, None] = {}
     for stage in file.stages:
@@ -189,7 +197,11 @@ def _refers_to_context(source_name: str, name: str) -> bool:
 
 
 def _list_sources(step: kinds.Instruction, name: str) -> list[str]:
-    """Return the paths, as written, that an instruction reads from the context `name`."""
+    """Return the paths, as written, that an instruction reads from the context `name`.
+
+    These are the sources of COPY and ADD, except heredocs and URLs, and of RUN's bind mounts and
+    its cache mounts with `from`.
+    """
     if isinstance(step, kinds.CopyInstruction) and _refers_to_context(step.from_stage, name):
         inline = {heredoc.word for heredoc in step.heredocs}
         return [source for source in step.sources if source not in inline and "://" not in source]

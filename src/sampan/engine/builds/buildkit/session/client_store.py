@@ -75,7 +75,8 @@ class ClientStore:
 def make_store_finder(sessions: ClientSessions, call: BuildCall, workers: Workers) -> OpenBlobStore:
     """Return a function that opens the build's cache directories, or raises Unsupported.
 
-    A path on the engine's host is opened only if the client, not a frontend, specified it.
+    It prefers the client's content store. Otherwise an absolute path on the engine's host is
+    opened, but only if the client, not a frontend, specified it.
     """
 
     async def find(path: str) -> BlobStore:

@@ -49,6 +49,7 @@ async def fetch(
 ) -> ContextTree:
     """Fetch a client directory, skipping content cached in `copy`, and update `copy`.
 
+    If nothing has changed, the result may be the tree that `copy` has cached for this selection.
     Raises Unsupported, CallFailed, SenderFailed.
     """
     follow_paths = paths.only
@@ -87,7 +88,10 @@ async def fetch(
 
 
 def _make_headers(name: str, values: Sequence[str]) -> Metadata:
-    """Return a header for each value; all are URL-encoded if any value isn't ASCII."""
+    """Return a header for each value.
+
+    If any value isn't ASCII, all are URL-encoded, and the header `NAME-encoded` is added.
+    """
     if all(value.isascii() for value in values):
         return [(name, value) for value in values]
     return [(name, quote_plus(value)) for value in values] + [(f"{name}-encoded", "1")]

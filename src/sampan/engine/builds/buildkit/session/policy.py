@@ -119,7 +119,8 @@ class SessionPolicy:
     ) -> SourceOp | None:
         """Query the policy until it decides; return the replacement source, or None if allowed.
 
-        Raises SourceDenied or PolicyRequestUnsupported.
+        Calls `resolve` for each metadata request. Raises SourceDenied, also if there is no
+        decision, and PolicyRequestUnsupported for unavailable metadata or too many requests.
         """
         caller = await self._get_caller()
         meta = SourceMeta(Source=source)
