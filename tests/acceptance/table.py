@@ -19,16 +19,16 @@ CLIENTS = ("docker", "sampan")
 _WHEEL = "tests/integration/packaging/test_wheel.py::"
 STANDS_FOR: dict[str, tuple[str, ...]] = {
     # the text installs Docker's packages of 2017; ours is a wheel in an environment of its own
-    "B04": (_WHEEL + "test_setup_tries_this_machine_from_there",),
+    "B04": (_WHEEL + "test_the_installed_setup_command_probes_the_host",),
     "B05": (_WHEEL + "test_the_wheel_has_every_file_of_the_package", "B27"),  # apt-key: B27
-    "B06": (_WHEEL + "test_the_sdist_has_the_sources_and_nothing_of_the_machine", "B27"),
-    "B07": (_WHEEL + "test_setup_tries_this_machine_from_there",),
-    "B08": (_WHEEL + "test_setup_tries_this_machine_from_there",),
-    "B09": (_WHEEL + "test_the_installed_program_is_far_from_the_tree",),
+    "B06": (_WHEEL + "test_the_sdist_has_the_sources_and_no_host_specific_files", "B27"),
+    "B07": (_WHEEL + "test_the_installed_setup_command_probes_the_host",),
+    "B08": (_WHEEL + "test_the_installed_setup_command_probes_the_host",),
+    "B09": (_WHEEL + "test_the_installed_program_is_independent_of_the_source_tree",),
     "B10": (_WHEEL + "test_containers_run", _WHEEL + "test_units_start_the_installed_program"),
     "B13": (_WHEEL + "test_units_start_the_installed_program",),
     # clients on other systems: the wheel has no compiled part
-    "B14": (_WHEEL + "test_the_installed_program_is_far_from_the_tree",),
+    "B14": (_WHEEL + "test_the_installed_program_is_independent_of_the_source_tree",),
 }
 
 row = pytest.mark.row
