@@ -137,6 +137,7 @@ class DashboardSite:
         The template also gets `query`, `now`, `code`, and `link`, which returns a changed query
         string.
         """
+
         def link(**changes: object) -> str:
             return "?" + urlencode([pair for pair in {**query, **changes}.items() if pair[1]])
 

@@ -24,6 +24,7 @@ def _make_routes(
     kind: str, spec_type: type[Any], files: Callable[[], "SwarmFiles[Any, Any, Any]"]
 ) -> list[EngineRoute]:
     """Return the list, create, inspect, remove and update routes of secrets or configs."""
+
     async def update(call: EngineCall, spec: object) -> None:
         """Update a secret or config.
 

@@ -109,6 +109,7 @@ class SessionUploads:
 
 async def _write_file(chunks: AsyncIterator[bytes], path: Path) -> None:
     """Write the chunks to a new file in a thread. Raises FileExistsError if it exists."""
+
     def write(source: BlockingSource) -> None:
         with path.open("xb") as out:
             while chunk := source.read(1 << 20):
