@@ -72,7 +72,10 @@ def store_child(
 def store_stack(
     images: ImageStore, layers: Sequence[ImageLayer], size_bytes: int, record: StepRecord
 ) -> ImageState:
-    """Store an image of layers that are unpacked in this order already. Blocks."""
+    """Store a parentless image of layers that are already unpacked in this order.
+
+    Blocks. Its history is the layers' entries, followed by an empty-layer entry for `record`.
+    """
     spec = compose_spec(ImageState(), None, record)
     stacked = msgspec.structs.replace(
         spec,
@@ -95,7 +98,10 @@ def list_layers(state: ImageState) -> list[ImageLayer]:
 
 
 def compose_spec(state: ImageState, diff_id: Digest | None, record: StepRecord) -> ImageSpec:
-    """Return the config of `state` after one more step, with its layer if it made one."""
+    """Return the config of `state` after one more step, with its layer if it made one.
+
+    Appends a history entry. Platform fields that the parent does not have come from `record`.
+    """
     parent = state.spec
     created_ns = gotime.now_ns() if record.epoch_ns is None else record.epoch_ns
     created = gotime.format_ns(created_ns)

@@ -68,7 +68,10 @@ def is_commit(ref: str) -> bool:
 
 
 def parse_git_url(text: str) -> GitUrl | None:
-    """Parse a git URL; return None for any other text. Raises BadGitSource."""
+    """Parse a git URL; return None for any other text.
+
+    Raises BadGitSource. A bare `github.com/...` address gets `https://`.
+    """
     address, _, fragment = text.partition("#")
     if not _is_git_url(address):
         return None
@@ -85,7 +88,11 @@ def parse_git_url(text: str) -> GitUrl | None:
 
 
 def _apply_query(url: GitUrl, query: str) -> GitUrl:
-    """Return `url` with the query's options. Raises ValueError for unknown or conflicting ones."""
+    """Return `url` with the query's options; `tag` and `branch` become full ref names.
+
+    Raises ValueError for unknown, repeated, invalid or conflicting options, and for
+    `fetch-by-commit` without a full commit hash.
+    """
     parameters: dict[str, str] = {}
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name not in _QUERY_PARAMETERS:
@@ -130,7 +137,11 @@ def _require_single_value(name: str, values: list[str]) -> str:
 
 
 def check_git_url(url: GitUrl) -> GitUrl:
-    """Return `url` if no part of it can be mistaken for a git option. Raises BadGitSource."""
+    """Return `url` if no part of it can be mistaken for a git option.
+
+    Raises BadGitSource for a leading `-` in the remote or ref, control characters, or whitespace in
+    the ref.
+    """
     if url.ref.startswith("-") or any(char.isspace() or ord(char) < 0x20 for char in url.ref):
         raise BadGitSource(url.remote, "invalid ref")
     if url.remote.startswith("-") or any(ord(char) < 0x20 for char in url.remote + url.subdir):

@@ -48,7 +48,8 @@ class Solver:
     ) -> VertexResult:
         """Return a vertex's result, from the cache or by running it; each vertex is solved once.
 
-        `step` is its location in the Dockerfile.
+        Later callers share its result or error. The first also gets the buffered events of a vertex
+        that was solved early. `step` is its location in the Dockerfile.
         """
         future = self._solved.get(vertex)
         if future is not None:
@@ -75,7 +76,7 @@ class Solver:
                 await self._solve_once(vertex, buffered, _NO_LOCATION, use_cache=True)
 
     async def save(self) -> None:
-        """Record the steps that ran so far in the cache."""
+        """Record in the cache the results that were made since the last call."""
         unsaved, self._unsaved = self._unsaved, []
         if unsaved:
             await self._cache.record(unsaved)
@@ -101,7 +102,11 @@ class Solver:
     async def _solve(
         self, vertex: Vertex, emit: Emit, step: StepLocation, *, use_cache: bool
     ) -> VertexResult:
-        """Solve the vertex's inputs, then take its result from the cache or run it."""
+        """Solve the vertex's inputs, then take its result from the cache or run it.
+
+        On a miss, a layer cached on another base is tried before running. Emits the label,
+        CacheUsed or CacheMissed if the step has a key, and StepResult if `shows_result`.
+        """
         inputs = [await self.solve(vertex.inputs[0], emit)] if vertex.inputs else []
         if vertex.label is not None:
             emit(vertex.label)
@@ -128,7 +133,10 @@ class Solver:
     async def _reuse_layer(
         self, op: Operation, inputs: Sequence[VertexResult], key: CacheKey, step: StepLocation
     ) -> VertexResult | None:
-        """Apply a layer cached on another base image; return None if there is no such layer."""
+        """Apply a layer cached on another base image, and record the result for the cache.
+
+        Returns None if there is no such layer, it was removed, or `op` is not a LayerOp.
+        """
         layer = await self._cache.find_layer(key.apart) if key.apart else None
         if layer is None or not isinstance(op, LayerOp):
             return None
@@ -198,7 +206,10 @@ async def solve_concurrently(
 async def _solve_and_report(
     solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex]
 ) -> VertexResult:
-    """Solve a vertex; on failure emit StepFailed, add the vertex to `failed` and raise."""
+    """Solve a vertex; on a SampanError emit StepFailed, add the vertex to `failed` and raise.
+
+    Cancellation emits StepFailed with `cancelled`, and does not add the vertex.
+    """
     try:
         return await solver.solve(vertex, emit)
     except asyncio.CancelledError:

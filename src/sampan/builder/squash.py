@@ -93,6 +93,7 @@ def _is_directory(path: Path) -> bool:
 
 
 def _copy_attributes(source: Path, target: Path) -> None:
+    """Copy owner, mode, times and xattrs to `target`."""
     source_stat = source.stat()
     os.chown(target, source_stat.st_uid, source_stat.st_gid)
     shutil.copystat(source, target)  # mode, times, extended attributes

@@ -121,7 +121,10 @@ class StageBuilds:
         self._failure: Exception | None = None
 
     async def build(self) -> BuiltStage:
-        """Build the needed stages, and return the target's image. Raises the first failure."""
+        """Lint the file, build the needed stages, and return the target's image.
+
+        Raises LintFailed, or the first failure of a stage.
+        """
         self._lint()
         builds = self._plan()
         try:
@@ -137,7 +140,10 @@ class StageBuilds:
         return BuiltStage(state=self._sources.ends[self._target].state.result(), base=target.base)
 
     def _lint(self) -> None:
-        """Emit the Dockerfile's lint warnings; raise LintFailed if they count as errors."""
+        """Emit the Dockerfile's lint warnings; raise LintFailed if they count as errors.
+
+        Also warns that a requested `syntax` other than docker/dockerfile is not used.
+        """
         spec = self._spec
         requested = spec.build_args.get("BUILDKIT_SYNTAX")
         syntax = requested or self._file.directives.get("syntax", "")
@@ -153,7 +159,10 @@ class StageBuilds:
             raise LintFailed(result)
 
     def _plan(self) -> list["_StageBuild"]:
-        """Return the builds of the needed stages, in the order of the file; the target is last."""
+        """Return the builds of the needed stages, in the order of the file; the target is last.
+
+        Also declares the global ARGs, emits a step for each, and sets `_shared` and `_planned`.
+        """
         # Which stages are needed depends on base names, and these on the global ARGs.
         for arg in self._file.global_args:
             self._scope.declare(arg)
@@ -188,7 +197,10 @@ class StageBuilds:
         return builds
 
     def _start_unplanned_stage(self, index: int) -> None:
-        """Build a stage that only a trigger names, and the stages that it depends on."""
+        """Start tasks for a stage that only a trigger names, and for its unplanned dependencies.
+
+        Their steps are numbered last, which raises the total.
+        """
         assert self._shared is not None
         for stage in self._file.list_required_stages(index, self._shared.bases):
             if stage.index in self._planned:
@@ -206,7 +218,11 @@ class StageBuilds:
         self._group.create_task(self._solver.solve_early(vertex))
 
     async def _build_stage(self, build: "_StageBuild") -> None:
-        """Build one stage, and hand its result or its failure to those that wait for it."""
+        """Build one stage, publish its result to waiting stages, and emit StageFinished.
+
+        On failure or cancellation, cancel the waiters, emit StepFailed and re-raise. The build's
+        first error is kept in `_failure`.
+        """
         future = self._sources.ends[build.stage.index].state
         try:
             state = await build.run()
@@ -256,7 +272,11 @@ class _StageBuild:
         self._steps: list[StepLocation] = []  # of the chain's vertices
 
     async def run(self) -> ImageState:
-        """Resolve the base, lower and solve all instructions, and return the final image."""
+        """Resolve the base, lower and solve all instructions, and return the final image.
+
+        The base's ONBUILD triggers come first. Sets `base`. Raises InvalidArgument if the stage
+        produces no image (only `FROM scratch`).
+        """
         shared = self._shared
         stage = self.stage
         self.emit(self._count_step(stage.base))
@@ -287,7 +307,7 @@ class _StageBuild:
             self.emit(make_lint_event(make_warning(rule, where, *message_args)))
 
     def _check_platform(self, stage: DockerfileStage, state: ImageState) -> None:
-        """Warn if the base image is for another platform, unless FROM asked for one."""
+        """Warn if the base image has another OS or architecture, unless FROM has `--platform`."""
         image = state.image
         if image is None or stage.base.platform or not image.spec.architecture:
             return
@@ -306,7 +326,11 @@ class _StageBuild:
     def _lower(
         self, lowering: Lowering, instruction: kinds.Instruction, *, triggered: bool = False
     ) -> None:
-        """Add an instruction's vertices to the stage; `triggered` means it is from ONBUILD."""
+        """Add an instruction's vertices to the stage; `triggered` means it is from ONBUILD.
+
+        Warns of undefined variables, records the step's location for the cache, and starts a stage
+        that only a trigger names. On failure, emits the step's label before raising.
+        """
         index = self.stage.index
         shared = self._shared
 
@@ -336,7 +360,10 @@ class _StageBuild:
         self._steps += [step] * (len(lowering.chain) - len(self._steps))
 
     def _lower_triggers(self, lowering: Lowering, triggers: Sequence[str]) -> bool:
-        """Lower the base's ONBUILD triggers, without step lines; return whether there were any."""
+        """Lower the base's ONBUILD triggers, without step lines; return whether there were any.
+
+        Emits Triggers with their number. Only the last trigger shows its result.
+        """
         if triggers:
             self.emit(progress.Triggers(len(triggers)))
         for number, trigger in enumerate(triggers, 1):

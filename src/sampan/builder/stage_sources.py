@@ -71,7 +71,11 @@ class StageSources:
         return names
 
     def resolve_base(self, stage: DockerfileStage) -> Vertex:
-        """Return the vertex that a stage's FROM names. Raises InvalidArgument, FilesAsBase."""
+        """Return the vertex that a stage's FROM names.
+
+        The order is: named context, earlier stage, scratch, image. Raises InvalidArgument for a
+        blank name, and FilesAsBase if the named context is a directory.
+        """
         name = self._scope.expand(stage.base.base)
         if not name:
             raise InvalidArgument(f"base name ({stage.base.base}) should not be blank")
@@ -122,8 +126,8 @@ class StageSources:
     def resolve_source(self, name: str, before: int, *, triggered: bool) -> Vertex:
         """Return the vertex for `--from=name` in the stage `before`; for "", the build context.
 
-        With `triggered` (ONBUILD), a context includes all its files. Raises BadFrom for an invalid
-        stage index.
+        The order is: named context, earlier stage, image. With `triggered` (ONBUILD), a context
+        includes all its files. Raises BadFrom for an invalid stage index.
         """
         if not name:
             return self._full_context if triggered else self._context

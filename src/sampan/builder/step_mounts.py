@@ -83,7 +83,7 @@ class ReadyMounts(Struct):
 def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
     """Return the resolved path of a mount's source, and whether it is a directory.
 
-    Raises MountSourceNotFound.
+    Raises MountSourceNotFound unless it is a regular file or a directory.
     """
     resolved = resolve(tree, path.strip("/"))
     if resolved is None or resolved.entry.kind not in {TarKind.REGULAR, TarKind.DIRECTORY}:
@@ -113,7 +113,8 @@ class StepMounts:
     ) -> AsyncIterator[ReadyMounts]:
         """Yield a step's mounts and variables; unmount and release everything at the end.
 
-        Raises MountSourceNotFound, SecretMissing, NotFound.
+        The mounts are sorted by the depth of their targets. Raises MountSourceNotFound,
+        SecretMissing, NotFound.
         """
         ready = ReadyMounts()
         if not planned:
@@ -132,6 +133,7 @@ class StepMounts:
             yield ready
 
     async def _mount_tmpfs(self, stack: AsyncExitStack) -> Path:
+        """Mount the step's tmpfs and return its path; `stack` unmounts everything below it."""
         path = await self._make_scratch("mounts-", stack)
 
         async def unmount() -> None:
@@ -159,7 +161,10 @@ class StepMounts:
         mount_path: Path,
         stack: AsyncExitStack,
     ) -> None:
-        """Prepare one mount and add it to `ready`; `mount_path` is in the step's tmpfs."""
+        """Prepare one mount and add it to `ready`; `mount_path` is in the step's tmpfs.
+
+        No mount is added for a missing optional secret or agent, or for a secret without a target.
+        """
         step_mount: StepMount | None
         match mount.kind:
             case MountKind.BIND:
@@ -192,7 +197,11 @@ class StepMounts:
         mount_path: Path,
         stack: AsyncExitStack,
     ) -> Path:
-        """Make the source of a bind mount available, and return its path on the host."""
+        """Make the source of a bind mount available, and return its path on the host.
+
+        Context files are copied. A state is mounted until `stack` closes; if writable, its
+        workspace is added to `ready.written`.
+        """
         if isinstance(source, SourceFiles):
             return await self._copy_context(mount, source.tree, stack)
         state = ImageState() if source is None else require_state(source)
@@ -229,7 +238,11 @@ class StepMounts:
         mount_path: Path,
         stack: AsyncExitStack,
     ) -> Path:
-        """Hold a cache for the step, once even if it has two targets; return the path to bind."""
+        """Hold a cache for the step, once even if it has two targets; return the path to bind.
+
+        With `source`, a new cache is seeded from that state, and is specific to its image.
+        `mount.source` selects a path within the cache.
+        """
         spec = CacheMountSpec(
             id=mount.id,
             namespace=self._namespace,
@@ -260,7 +273,11 @@ class StepMounts:
     async def _prepare_secret(
         self, ready: ReadyMounts, mount: RunMount, mount_path: Path
     ) -> StepMount | None:
-        """Provide a secret as a variable or as a file; return the file's mount, or None."""
+        """Provide a secret as a variable, a read-only file or both; return the mount, if any.
+
+        The default mode is 0400. A missing secret is skipped, or raises SecretMissing if required.
+        Raises InvalidArgument above 500 KiB.
+        """
         value = await self._client_secrets.secrets.get(mount.id)
         if value is None:
             if mount.required:
@@ -279,7 +296,11 @@ class StepMounts:
         )
 
     async def _prepare_agent(self, ready: ReadyMounts, mount: RunMount) -> StepMount | None:
-        """Return the mount of an ssh agent's socket, or None if an optional one is absent."""
+        """Return the mount of an SSH agent's socket, or None if an optional one is absent.
+
+        Sets the socket's owner and mode (default 0600); the first agent sets SSH_AUTH_SOCK. Raises
+        NotFound if a required agent is absent.
+        """
         socket = await self._client_secrets.ssh.open(mount.id)
         if socket is None:
             if mount.required:
@@ -290,7 +311,10 @@ class StepMounts:
         return StepMount(target=mount.target, source=socket, guarded=True, shifted=True)
 
     def _set_owner_and_mode(self, path: Path, mount: RunMount, mode: int) -> None:
-        """Set the owner and mode that the mount asks for; `mode` is the default."""
+        """Set the owner and mode that the mount asks for; the defaults are root and `mode`.
+
+        The owner is mapped to host IDs if steps run in a user namespace.
+        """
         owner = (mount.uid or 0, mount.gid or 0)
         ids = self._workspaces.ids
         os.chown(path, *(ids.to_host(*owner) if ids else owner))

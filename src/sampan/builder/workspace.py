@@ -107,7 +107,7 @@ class Workspace(Collaborator):
             self._add_mount_points(points)
 
     def _add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
-        """Create stubs for the missing mount points, given as (path, is a directory)."""
+        """Do the work of `add_mount_points` as the current user; may remount the snapshot."""
         missing = [point for point in points if not _exists(self.path, point[0])]
         if not missing:
             return
@@ -139,13 +139,17 @@ class Workspace(Collaborator):
         mounts.mount_all(snapshot_mounts, self.path)
 
     def close(self) -> None:
-        """Unmount the snapshot, and remove it unless it was committed."""
+        """Unmount the snapshot, and remove it unless it was committed or detached."""
         mounts.unmount(self.path, lazy=True)
         if not self._committed:
             self.owner.snapshots.remove(self.key)
 
     def _commit(self, deferred: NewDirectories | None) -> NewLayer | None:
-        """Unmount the snapshot and store its changes as a layer; None if it has none."""
+        """Unmount the snapshot and store its changes as a layer; None if it has none.
+
+        Empty mount point stubs are removed first. The blob is an uncompressed tar; the build's
+        lease holds it and the committed snapshot.
+        """
         mounts.unmount(self.path, lazy=True)  # a backup may have a file open
         snapshots = self.owner.snapshots
         content = self.owner.content
@@ -264,7 +268,10 @@ class Workspaces(StoreUser, kw_only=True):
 
     @asynccontextmanager
     async def stacked(self, state: ImageState) -> AsyncIterator[Workspace]:
-        """Yield an unmounted, empty workspace for a layer on top of `state`."""
+        """Yield an unmounted, empty workspace for a layer on top of `state`.
+
+        Its path is the snapshot's upper directory. It is removed on exit unless committed.
+        """
         key = make_snapshot_key()
         try:
             await self.workers.run(self.snapshots.prepare, key, state.chain_id)
@@ -290,7 +297,7 @@ class Workspaces(StoreUser, kw_only=True):
         return await self.workers.run(self._restack, state, layer)
 
     def _restack(self, state: ImageState, layer: LocalLayer) -> NewLayer:
-        """Unpack an existing layer on top of `state`, and return it with its size."""
+        """Lease and unpack an existing layer on top of `state`, and return it with its size."""
         self.lease.add_content(layer.blob.digest)
         diff_ids = (*state.spec.rootfs.diff_ids, layer.diff_id)
         self.unpacker.ensure_unpacked(diff_ids, (*state.layers, layer.blob), lease=self.lease)
@@ -351,7 +358,10 @@ class Workspaces(StoreUser, kw_only=True):
             return self._scaffold
 
     def _make_scaffold(self) -> Path:
-        """Create a directory with the mount points that every container needs."""
+        """Create a directory with the mount points that every container needs, and return it.
+
+        They are /dev, /proc, /sys, /.dockerenv, and hostname, hosts and resolv.conf in /etc.
+        """
         root = self.scratch / "scaffold"
         for directory in ("dev", "etc", "proc", "sys"):
             (root / directory).mkdir(parents=True, mode=0o755)

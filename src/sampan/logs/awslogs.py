@@ -100,7 +100,10 @@ def check_options(options: Mapping[str, str]) -> None:
 
 
 def check_start_options(options: Mapping[str, str]) -> None:
-    """Check the options that dockerd checks at a container's start only. Raises InvalidArgument."""
+    """Raise InvalidArgument for a missing or malformed region, or an invalid endpoint.
+
+    dockerd checks these only when a container starts.
+    """
     region = _choose_region(options)
     if not re.fullmatch("[a-z0-9-]+", region):
         raise InvalidArgument(
@@ -115,18 +118,26 @@ def check_start_options(options: Mapping[str, str]) -> None:
 
 
 def _choose_region(options: Mapping[str, str]) -> str:
+    """Return `awslogs-region`, else the daemon's AWS_REGION, else ""."""
     return options.get("awslogs-region") or os.environ.get("AWS_REGION", "")
 
 
 def _make_pattern(options: Mapping[str, str]) -> str:
-    """Return the regex that starts a multi-line log event, or "" if the options set none."""
+    """Return the regex that starts a multi-line log event, or "" if the options set none.
+
+    A datetime format is converted to a regex, without its unknown directives.
+    """
     if datetime_format := options.get(_DATETIME_FORMAT_OPTION):
         return re.sub("%.", lambda match: _STRFTIME_PATTERNS.get(match[0], ""), datetime_format)
     return options.get(_MULTILINE_OPTION, "")
 
 
 def _choose_url(options: Mapping[str, str]) -> str:
-    """Return the CloudWatch Logs endpoint from the options, or else the region's."""
+    """Return the CloudWatch Logs endpoint from the options, or else the region's.
+
+    The result is `scheme://host/`. Raises InvalidArgument unless the endpoint is an HTTP(S) URL
+    without a path or user.
+    """
     region = _choose_region(options)
     suffix = ".cn" if region.startswith("cn-") else ""
     url = options.get("awslogs-endpoint") or f"https://logs.{region}.amazonaws.com{suffix}"
@@ -142,7 +153,10 @@ def _choose_url(options: Mapping[str, str]) -> str:
 
 
 def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
-    """Turn the `awslogs` driver's options into the log sender's settings."""
+    """Turn the `awslogs` driver's options into the log sender's settings.
+
+    The stream name defaults to the rendered `tag`, or else the full container ID.
+    """
     stream = tags.render(options.get("tag") or "{{.FullID}}", context)
     return {
         "url": _choose_url(options),
@@ -196,7 +210,10 @@ class AwsDestination(HttpDestination):
         yield last
 
     def _group_lines(self, lines: list[QueuedLine]) -> Iterator[list[QueuedLine]]:
-        """Yield the lines of each event."""
+        """Yield the lines of each event; a pattern match or the size limit starts a new event.
+
+        Without a pattern, each line is an event.
+        """
         # The empty pattern matches all lines.
         starts_event = re.compile(self.settings["pattern"]).search
         group: list[QueuedLine] = []
@@ -214,7 +231,8 @@ class AwsDestination(HttpDestination):
     async def _put_events(self, events: list[dict[str, Any]]) -> None:
         """Sort `events` in place and send them, creating the stream if so configured.
 
-        Events rejected as invalid are reported and dropped. Other failures raise ConnectionError.
+        Tries once more if the stream is missing. Events rejected as invalid are reported and
+        dropped. Other failures raise ConnectionError.
         """
         events.sort(key=lambda event: event["timestamp"])  # the clock may have been set back
         for _ in range(2):

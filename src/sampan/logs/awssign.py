@@ -44,7 +44,10 @@ class AwsCredentialsProvider:
     _role_credentials: Any = None  # from botocore (untyped); refreshed automatically
 
     def find(self) -> AwsCredentials:
-        """Return the static credentials, or else a role's. Blocks. Raises ConnectionError."""
+        """Return the static credentials, or else a role's; the key ID is "" if there are none.
+
+        Blocks. Raises ConnectionError if botocore fails.
+        """
         if (credentials := read_static_credentials())[0]:
             return credentials
         try:

@@ -50,6 +50,7 @@ class Destination:
         raise NotImplementedError
 
     def make_tls_context(self) -> ssl.SSLContext:
+        """Build a client TLS context from the `tls` setting: CA, verification and certificate."""
         tls = self.settings.get("tls", {})
         context = make_client_context(tls.get("ca"))
         if not tls.get("verify", True):
@@ -92,7 +93,10 @@ class SocketDestination(Destination):
             yield line
 
     async def connect(self) -> None:
-        """Make a connection, unless one is open and younger than the setting `renew_s`."""
+        """Make a connection, unless one is open; raise OSError after a failure or 10 seconds.
+
+        A stream that the peer has closed, or that is older than the setting `renew_s`, is replaced.
+        """
         is_expired = 0 < self.settings.get("renew_s", 0) < time.monotonic() - self._connected_at
         if self._stream and (is_expired or _is_peer_closed(*self._stream)):
             await self.close()
@@ -112,7 +116,10 @@ class SocketDestination(Destination):
         self._connected_at = time.monotonic()
 
     async def _open_socket(self) -> socket.socket:
-        """Connect over UDP, or to the first of `paths` that listens, whatever its socket's type."""
+        """Connect over UDP, or to the first of `paths` that listens, whatever its socket's type.
+
+        UDP prefers IPv4. Raises OSError if no address accepts.
+        """
         candidates: list[tuple[int, int, Any]]
         if self.settings["network"] == "udp":
             address_infos = await asyncio.get_running_loop().getaddrinfo(
@@ -163,6 +170,7 @@ class SocketDestination(Destination):
             await self._stream[0].readuntil(marker)
 
     async def close(self) -> None:
+        """Close the socket; a stream is aborted if it has not closed within 10 seconds."""
         stream = self._stream
         datagrams = self._datagram_socket
         self._stream = self._datagram_socket = None

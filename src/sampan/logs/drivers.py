@@ -62,7 +62,10 @@ class UnknownDriver(InvalidArgument):
 
 
 def has_log_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
-    """Return whether the driver keeps a file that `docker logs` can read: the log, or a cache."""
+    """Return whether the driver keeps a file that `docker logs` can read: the log, or a cache.
+
+    Remote drivers have a cache, except journald and those with `cache-disabled`.
+    """
     if driver in _DEFAULT_ROTATION:
         return True
     cached = driver in REMOTE_DRIVERS and driver != "journald"
@@ -75,7 +78,11 @@ def is_log_path_exposed(driver: str) -> bool:
 
 
 def check_defaults(driver: str, options: Mapping[str, str]) -> None:
-    """Check the daemon's default options, which containers may complete. Raises InvalidArgument."""
+    """Check the daemon's default options, which containers may complete.
+
+    Raises UnknownDriver, or InvalidArgument for an unknown option or an invalid value. A remote
+    driver's own checks run only if there are options.
+    """
     if driver not in DRIVERS:
         raise UnknownDriver(driver)
     for name in sorted(options):
@@ -102,7 +109,10 @@ def check_log_options(driver: str, options: Mapping[str, str]) -> None:
 
 
 def parse_buffering(options: Mapping[str, str]) -> Buffering:
-    """Parse the options `mode` and `max-buffer-size`. Raises InvalidArgument."""
+    """Parse the options `mode` and `max-buffer-size`; the default is a blocking 100 MiB queue.
+
+    Raises InvalidArgument, also for a size without `mode=non-blocking`.
+    """
     mode = options.get("mode", "")
     if mode not in {"", "blocking", "non-blocking"}:
         raise InvalidArgument(f"logger: logging mode not supported: {mode}")
@@ -117,7 +127,12 @@ def parse_buffering(options: Mapping[str, str]) -> Buffering:
 
 
 def parse_rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
-    """Return how the driver's file, log or cache, is rotated. Raises InvalidArgument."""
+    """Return how the driver's file, log or cache, is rotated.
+
+    A cache uses the `cache-` options with the defaults of `local`. Compression is the default where
+    it is possible: with a size limit and several files. Raises InvalidArgument for an invalid
+    value, or if json-file is asked for impossible compression.
+    """
     if driver not in _DEFAULT_ROTATION:
         cache_options = {
             name.removeprefix(_CACHE_PREFIX): v
@@ -159,6 +174,7 @@ def _parse_size(name: str, text: str, *, unit: int) -> int:
 
 
 def _parse_max_file(text: str) -> int:
+    """Parse `max-file`. Raises InvalidArgument unless it is an integer of at least 1."""
     try:
         count = int(text)
     except ValueError as error:
@@ -169,6 +185,7 @@ def _parse_max_file(text: str) -> int:
 
 
 def _parse_compress_flag(text: str) -> bool:
+    """Parse true, t, 1, false, f or 0, in any case. Raises InvalidArgument for other text."""
     if text.lower() in {"true", "1", "t"}:
         return True
     if text.lower() in {"false", "0", "f"}:

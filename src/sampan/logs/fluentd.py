@@ -37,7 +37,10 @@ _MAX_UNACKED = 1000  # unacknowledged messages; their acks fit into the socket b
 
 
 def _parse_address(text: str) -> dict[str, Any]:
-    """Return the destination's settings for a `fluentd-address`. Raises InvalidArgument."""
+    """Return the destination's settings for a `fluentd-address`.
+
+    Raises InvalidArgument. Missing parts default to tcp://127.0.0.1:24224.
+    """
     if not text:
         return {"network": "tcp", "host": _DEFAULT_HOST, "port": _DEFAULT_PORT}
     try:
@@ -48,7 +51,11 @@ def _parse_address(text: str) -> dict[str, Any]:
 
 
 def _convert_url(parts: SplitResult) -> dict[str, Any]:
-    """Turn a Fluentd address into settings: the network, and a path or a host and port."""
+    """Turn a Fluentd address into settings: `network`, and `paths` or `host` and `port`.
+
+    Raises ValueError for a scheme other than unix, tcp or tls, a unix URL without a path, or
+    another URL with one.
+    """
     if parts.scheme == "unix":
         if not parts.path.lstrip("/"):
             raise ValueError("path is empty")
@@ -82,6 +89,7 @@ def check_options(options: Mapping[str, str]) -> None:
 
 
 def _read_buffer_bytes(options: Mapping[str, str]) -> int:
+    """Return `fluentd-buffer-limit` in bytes, by default 1m. Raises InvalidArgument."""
     try:
         return parse_size_bytes(options.get("fluentd-buffer-limit") or "1m")
     except ValueError as error:
@@ -89,7 +97,10 @@ def _read_buffer_bytes(options: Mapping[str, str]) -> int:
 
 
 def _read_reconnect_interval_s(options: Mapping[str, str]) -> float:
-    """Return the seconds between reconnections to Fluentd from the options, or 0."""
+    """Return the seconds between reconnections to Fluentd from the options, or 0.
+
+    Raises InvalidArgument unless a nonzero value is between 100 ms and 10 s.
+    """
     interval_s = parse_duration_option_s(
         options.get(_RECONNECT_OPTION, ""), f"invalid value for {_RECONNECT_OPTION}: "
     )
@@ -103,7 +114,11 @@ def _read_reconnect_interval_s(options: Mapping[str, str]) -> float:
 
 
 def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
-    """Turn the `fluentd` driver's options into the log sender's settings."""
+    """Turn the `fluentd` driver's options into the log sender's settings.
+
+    `fluentd-async` makes a full queue drop lines. The longer of the two timeouts applies to both
+    reads and writes.
+    """
     attributes = tags.select_attributes(options, context)
     base_fields = {"container_id": context.id, "container_name": f"/{context.name}"}
     settings: dict[str, Any] = {
@@ -159,6 +174,10 @@ class FluentdDestination(SocketDestination):
         return [self._pack(line, b"\x80")]
 
     def _pack(self, line: QueuedLine, options: bytes) -> bytes:
+        """Encode a line as a forward protocol message; `options` is an encoded MessagePack map.
+
+        A part of a split line also gets the `partial_*` fields.
+        """
         fields = dict(self.settings["fields"])
         if line.partial_id:
             fields["partial_message"] = "true"

@@ -26,6 +26,7 @@ class FollowerLinks:
     """
 
     def __init__(self, path: Path) -> None:
+        """Remove abandoned follower directories, then create this one; errors are ignored."""
         self._path = path
         self._directory: Path | None = None
         self._lock_fd = -1
@@ -35,7 +36,10 @@ class FollowerLinks:
                 self._create_directory()
 
     def _create_directory(self) -> None:
-        """Create and lock the follower's directory beside the log."""
+        """Create and lock the follower's directory beside the log.
+
+        Leaves `_directory` unset if the writer removed the directory before it was locked.
+        """
         directory = self._path.with_name(f"{self._path.name}.follower-{secrets.token_hex(6)}")
         directory.mkdir(mode=0o700)
         lock_fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -58,7 +62,8 @@ class FollowerLinks:
     def open_next_segments(self, last: Segment) -> list[Segment]:
         """Open the next files after `last`, oldest first; return [] while `last` is current.
 
-        Removes their links from the follower's directory. The caller closes the segments.
+        Opens at most 16 rotated files, and the current file only once no others remain. Removes
+        their links from the follower's directory. The caller closes the segments.
         """
         if last.is_file(self._path):
             return []

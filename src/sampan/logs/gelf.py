@@ -32,7 +32,10 @@ _MAX_CHUNKS = 128
 
 
 def _parse_address(text: str) -> tuple[str, str, int]:
-    """Return scheme, host and port. Raises InvalidArgument."""
+    """Return scheme, host (default localhost) and port.
+
+    Raises InvalidArgument unless the text is a udp:// or tcp:// URL with a port.
+    """
     if not text:
         raise InvalidArgument("gelf-address is a required parameter")
     try:
@@ -124,7 +127,10 @@ class GelfDestination(SocketDestination):
 
 
 def split_message(message: bytes) -> list[bytes]:
-    """Split a message into GELF chunks; return [] if it needs more than _MAX_CHUNKS."""
+    """Split a message into GELF chunks; return [] if it needs more than _MAX_CHUNKS.
+
+    A message that fits one datagram is returned unchanged, as the only item.
+    """
     if len(message) <= MAX_DATAGRAM_BYTES:
         return [message]
     starts = range(0, len(message), _CHUNK_BYTES)

@@ -48,7 +48,11 @@ class JournalFailed(Unavailable):
 
 
 def parse_entry(line: bytes) -> tuple[JsonLogRecord, str] | None:
-    """Return the record and the cursor of a line of journalctl; None if it isn't an entry."""
+    """Return the record and the cursor of a line of journalctl; None if it isn't an entry.
+
+    A newline is appended unless the message is partial. Priority 3 means stderr, and custom fields
+    become `attrs`.
+    """
     try:
         # Any: the module docstring lists the possible value types
         fields: dict[str, Any] = msgspec.json.decode(line)
@@ -131,7 +135,7 @@ class JournalReader:
             yield batch
 
     async def _sync(self) -> None:
-        """Ask journald to write all entries that it has received to its files."""
+        """Ask journald to write all received entries to its files; give up after 10 seconds."""
         process = await asyncio.create_subprocess_exec(
             *(*self._program, "--sync"), stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL
         )
@@ -147,7 +151,11 @@ class JournalReader:
         options: Sequence[str],
         stop: "asyncio.Future[Any] | None" = None,
     ) -> AsyncIterator[tuple[list[JsonLogRecord], str]]:
-        """Yield journalctl's batches with their last cursor, until it ends or `stop` is done."""
+        """Yield journalctl's batches with their last cursor, until it ends or `stop` is done.
+
+        Without `stop`, a nonzero exit raises JournalFailed. The process is always terminated at the
+        end.
+        """
         process = await asyncio.create_subprocess_exec(
             *(*self._program, "--quiet", "--no-pager", "--all", "--output=json"),
             *(*options, f"{_ID_FIELD}={container_id}"),

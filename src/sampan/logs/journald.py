@@ -21,7 +21,10 @@ JOURNAL_SOCKET = "/run/systemd/journal/socket"
 
 
 def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
-    """Turn the `journald` driver's options into the log sender's settings."""
+    """Turn the `journald` driver's options into the log sender's settings.
+
+    Selected labels and environment variables become additional fields, with sanitized names.
+    """
     tag = tags.render_tag(options, context)
     base_fields = {
         "CONTAINER_ID": context.id[:12],
@@ -40,7 +43,7 @@ def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> di
 
 
 def _sanitize_field_name(name: str) -> str:
-    """Convert a name to a journal field name: uppercase, digits, no leading underscore."""
+    """Uppercase a name, replace all but A-Z and 0-9 by `_`, and strip leading underscores."""
     return re.sub(r"[^A-Z0-9]", "_", name.upper()).lstrip("_")
 
 
@@ -53,6 +56,7 @@ def _pack_field(name: str, value: bytes) -> bytes:
 
 class JournaldDestination(SocketDestination):
     def encode(self, line: QueuedLine) -> list[bytes]:
+        """Return the line as one journal entry; parts of a split line get CONTAINER_PARTIAL_*."""
         fields = self.settings["fields"] | {"PRIORITY": str(SEVERITIES[line.stream])}
         if line.partial_id:
             fields["CONTAINER_PARTIAL_ID"] = line.partial_id

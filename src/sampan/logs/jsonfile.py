@@ -82,6 +82,7 @@ class JsonLogParser:
         self._list_decoder = msgspec.json.Decoder(list[JsonLogRecord])
 
     def parse(self, line: bytes) -> JsonLogRecord | None:
+        """Parse one line; return None if it is damaged."""
         try:
             return self._record_decoder.decode(line)
         except msgspec.DecodeError:

@@ -41,6 +41,7 @@ class LogQueue:
     """The sender's side of one queue. Set `position` to a delivered line's end, then `commit`."""
 
     def __init__(self, directory: Path) -> None:
+        """Load the stored position; start at the beginning if it is missing or damaged."""
         self._directory = directory
         self.position = (0, 0)
         with suppress(OSError, ValueError):
@@ -48,7 +49,11 @@ class LogQueue:
             self.position = (int(number), int(offset))
 
     def read(self) -> tuple[bytes, list[QueuedLine]]:
-        """Return the settings and the next lines that share them, without moving `position`."""
+        """Return the settings and the next lines that share them, without moving `position`.
+
+        The settings are a segment's JSON header line. A batch holds at most `BATCH_BYTES`, and may
+        span segments.
+        """
         settings = b""
         remaining_bytes = BATCH_BYTES
         lines: list[QueuedLine] = []
@@ -90,6 +95,7 @@ class LogQueue:
         return sum((self._directory / str(number)).stat().st_size for number in numbers) - offset
 
     def has_writer(self) -> bool:
+        """Return whether a monitor holds the queue's lock."""
         with self._try_lock() as is_locked:
             return not is_locked
 

@@ -74,7 +74,11 @@ def read_log(
 def _plan_start(
     segments: list[Segment], tail: int | None, since_ns: int
 ) -> list[tuple[Segment, int]]:
-    """Return the files to read, each with the number of lines to skip; may move their offsets."""
+    """Return the files to read, oldest first, each with the number of lines to skip.
+
+    Plain files are positioned by moving their offsets. `since_ns` is used only if `tail` is None or
+    negative.
+    """
     if tail is None or tail < 0:
         return [(segment, 0) for segment in _seek_since(segments, since_ns)]
     plan: list[tuple[Segment, int]] = []
@@ -124,7 +128,10 @@ async def follow_log(
     stderr: bool = True,
     stop: "asyncio.Future[Any]",
 ) -> AsyncIterator[list[JsonLogRecord]]:
-    """Yield batches of stored records, then of new ones, until `stop` is done and all is read."""
+    """Yield batches of stored records, then of new ones, until `stop` is done and all is read.
+
+    Also ends at the first record after `until_ns`.
+    """
     record_filter = _RecordFilter(since_ns, until_ns, stdout, stderr)
     follower = _Follower(path, tail, since_ns)
     try:
@@ -190,7 +197,10 @@ class _Follower:
         self._links.close()
 
     async def read_batches(self) -> AsyncIterator[list[JsonLogRecord]]:
-        """Yield all records that can be read now, moving on through rotated files."""
+        """Yield all records that can be read now, moving on through rotated files.
+
+        Finished files are closed. A truncated file is read again from its start.
+        """
         if not self._segments:
             self._segments = open_segments(self._path)
         while self._segments:

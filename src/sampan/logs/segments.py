@@ -55,7 +55,10 @@ class Segment:
         return self.identity == (file_stat.st_dev, file_stat.st_ino)
 
     def has_same_content(self, other: "Segment") -> bool:
-        """Return whether both are the same file, or one is the compressed form of the other."""
+        """Return whether both are the same file, or one is the compressed form of the other.
+
+        For the latter, only the text's length and first 512 bytes are compared.
+        """
         return self.identity == other.identity or (
             self.is_compressed != other.is_compressed
             and self.text_bytes == other.text_bytes
@@ -71,7 +74,7 @@ class Segment:
         return int.from_bytes(os.pread(self._fd, 4, max(0, size - 4)), "little")
 
     def read_head(self) -> bytes:
-        """Return the first bytes of the text, the same before and after compression."""
+        """Return the first 512 bytes of the text, decompressed if needed; b"" if corrupt."""
         raw = os.pread(self._fd, _HEAD_BYTES * 2, 0)
         if not self.is_compressed:
             return raw[:_HEAD_BYTES]
@@ -81,7 +84,10 @@ class Segment:
             return b""
 
     def read_lines(self) -> Iterator[list[bytes]]:
-        """Yield batches of whole lines without newlines; an unfinished last line stays unread."""
+        """Yield batches of whole lines without newlines; an unfinished last line stays unread.
+
+        Advances a plain file's `offset`. A compressed file is always read from its start.
+        """
         rest = b""
         for block in self._read_blocks():
             size_bytes = len(rest) + len(block)
@@ -92,6 +98,7 @@ class Segment:
                 yield complete
 
     def _read_blocks(self) -> Iterator[bytes]:
+        """Yield the text in blocks: from `offset` without moving it, or all of a gzip file."""
         if self.is_compressed:
             yield from self._decompress()
             return

@@ -55,7 +55,11 @@ class QueueDelivery:
         self._backoff_s = 0.0
 
     async def run(self) -> None:
-        """Deliver lines until stopped; remove the queue and return once it is finished."""
+        """Deliver lines until stopped; remove the queue and return once it is finished.
+
+        A queue is finished when it has no writer and is empty, or is undeliverable and expired.
+        Closes the destination on exit.
+        """
         try:
             while not self.is_stopped:
                 self.changed.clear()
@@ -76,7 +80,12 @@ class QueueDelivery:
                 await self._destination.close()
 
     async def _deliver(self, settings: bytes, lines: list[QueuedLine]) -> bool:
-        """Send a batch and commit the delivered lines. On failure, back off and return False."""
+        """Send a batch and commit the delivered lines; return whether that succeeded.
+
+        A destination with a flush interval first waits for a fuller batch, unless it is failing. On
+        failure, sets `is_failing`, reports the error, closes the connection and sleeps for the
+        backoff.
+        """
         try:
             destination = await self._ensure_destination(settings)
             if destination.flush_interval_s and not self.is_failing:
@@ -139,9 +148,9 @@ class QueueDelivery:
             self.queue.commit()
 
     def _discard_if_expired(self, line: QueuedLine) -> bool:
-        """Discard an exited container's queue if it is too old or the disk is nearly full.
+        """Discard an exited container's queue if `line` is a day old or under 1 GiB is free.
 
-        Returns whether the queue was removed.
+        Reports the loss, and returns whether the queue was removed.
         """
         is_old = time.time() - line.time_ns / 1e9 > RETENTION_S
         is_due = is_old or shutil.disk_usage(self._directory).free < MIN_FREE_BYTES

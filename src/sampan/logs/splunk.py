@@ -68,6 +68,7 @@ def check_start_options(options: Mapping[str, str]) -> None:
 
 
 def _check_readable(path: str) -> None:
+    """Raise InvalidArgument unless the file can be opened for reading."""
     try:
         with open(path, "rb"):  # noqa: PTH123 - only whether it can be read
             return
@@ -76,7 +77,10 @@ def _check_readable(path: str) -> None:
 
 
 def _parse_url(text: str) -> str:
-    """Return the address of the collector's endpoint. Raises InvalidArgument."""
+    """Return the collector's event endpoint for a `scheme://host[:port]` URL.
+
+    Raises InvalidArgument for any other URL, such as one with a path.
+    """
     try:
         parts = urlsplit(text)
         _ = parts.port
@@ -93,7 +97,10 @@ def _parse_url(text: str) -> str:
 
 
 def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
-    """Turn the `splunk` driver's options into the log sender's settings."""
+    """Turn the `splunk` driver's options into the log sender's settings.
+
+    An explicitly empty `tag` means no tag. `gzip` is the level, or None without compression.
+    """
     common = {"host": context.hostname} | {
         name: options[f"splunk-{name}"]
         for name in ("source", "sourcetype", "index")
@@ -152,6 +159,7 @@ class SplunkDestination(HttpDestination):
             raise ConnectionError(detail)
 
     def _encode(self, line: QueuedLine) -> str:
+        """Return a line as a JSON event in the configured format; "" for a blank raw line."""
         log_format = self.settings["form"]
         tag = self.settings["tag"]
         attrs = self.settings["attrs"]

@@ -54,7 +54,11 @@ def check_options(options: Mapping[str, str]) -> None:
 
 
 def parse_address(text: str) -> dict[str, Any]:
-    """Return the destination's settings for a `syslog-address`. Raises InvalidArgument."""
+    """Return the destination's settings for a `syslog-address`.
+
+    Raises InvalidArgument. They are `network`, and `paths` or `host` and `port` (default 514). An
+    empty address means the local syslog sockets.
+    """
     if not text:
         return {"network": "unixgram", "paths": LOCAL_SYSLOG_PATHS}
     scheme, separator, rest = text.partition("://")
@@ -90,7 +94,10 @@ def parse_facility(text: str) -> int:
 
 
 def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
-    """Turn the `syslog` driver's options into the log sender's settings."""
+    """Turn the `syslog` driver's options into the log sender's settings.
+
+    Any non-empty `syslog-tls-skip-verify`, even "false", disables verification.
+    """
     return parse_address(options.get("syslog-address", "")) | {
         "facility": parse_facility(options.get("syslog-facility", "")),
         "format": options.get("syslog-format", ""),

@@ -33,6 +33,7 @@ class LogTagContext(Struct, frozen=True, kw_only=True):
     argv: Sequence[str] = ()
 
     def to_template_fields(self) -> dict[str, object]:
+        """Return the template fields under dockerd's names, except the labels and environment."""
         return {
             "ID": self.id[:12],
             "FullID": self.id,

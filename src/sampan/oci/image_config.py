@@ -95,6 +95,7 @@ class ImageSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def platform(self) -> Platform:
+        """The image's platform; the OS defaults to linux."""
         return Platform(os=self.os or "linux", architecture=self.architecture, variant=self.variant)
 
     @property
@@ -143,7 +144,10 @@ def _normalize_document(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def _normalize_config(config: dict[str, Any]) -> dict[str, Any]:
-    """Return an image's `config` section without nulls, and with lone strings as lists."""
+    """Return an image's `config` section without nulls, and with lone strings as lists.
+
+    Null values in ExposedPorts and Volumes become {}.
+    """
     normalized = _drop_null_values(config)
     for key in _STRING_LIST_FIELDS:
         if isinstance(normalized.get(key), str):  # Docker 1.0-era images use a single string

@@ -110,7 +110,10 @@ def parse_platform(text: str) -> Platform:
 
 
 def _parse_single(name: str) -> Platform:
-    """Parse a lone operating system or architecture, and fill in the rest by default."""
+    """Parse a lone OS (with the host's architecture) or architecture (with linux).
+
+    Raises InvalidArgument for any other name.
+    """
     host = host_platform()
     if name in _OPERATING_SYSTEMS:
         return Platform(os=name, architecture=host.architecture, variant=host.variant)
@@ -136,7 +139,11 @@ def select_manifest(index: _HasManifests, platform: Platform) -> Descriptor:
 
 
 def is_compatible(offered: Platform, requested: Platform) -> bool:
-    """Return whether an image for `offered` can run on the platform `requested`."""
+    """Return whether an image for `offered` can run on the platform `requested`.
+
+    amd64 also runs 386, and ARM runs older variants. An image without a variant matches any variant
+    of its architecture.
+    """
     image = normalize_platform(offered)
     target = normalize_platform(requested)
     if not offered.variant and (image.os, image.architecture) == (target.os, target.architecture):
@@ -165,6 +172,7 @@ def _read_platform(entry: Descriptor) -> Platform | None:
 
 
 def _is_equal(left: Platform, right: Platform) -> bool:
+    """Return whether OS, architecture and variant are equal."""
     return (left.os, left.architecture, left.variant) == (
         right.os,
         right.architecture,

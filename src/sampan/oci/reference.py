@@ -109,7 +109,10 @@ class Reference(Struct, frozen=True):
 
 
 def parse_reference(text: str) -> Reference:
-    """Parse and normalise an image's name. Raises InvalidArgument."""
+    """Parse and normalize an image's name, without adding a default tag.
+
+    Raises InvalidArgument, also for 64 hex digits or a name above 255 characters.
+    """
     if _IDENTIFIER_PATTERN.fullmatch(text):
         raise IdentifierAsName(text)
     domain, rest = _split_domain(text)
@@ -126,6 +129,7 @@ def parse_reference(text: str) -> Reference:
 
 
 def _has_domain(text: str) -> bool:
+    """Return whether the text has a slash, and its first component is a registry."""
     first, slash, _ = text.partition("/")
     return bool(slash) and (
         "." in first or ":" in first or first == "localhost" or first.lower() != first
@@ -133,6 +137,7 @@ def _has_domain(text: str) -> bool:
 
 
 def _split_domain(text: str) -> tuple[str, str]:
+    """Split a reference into domain and rest, with Docker Hub's defaults and `library/` prefix."""
     domain, rest = text.split("/", 1) if _has_domain(text) else (DEFAULT_DOMAIN, text)
     if domain == LEGACY_DOMAIN:
         domain = DEFAULT_DOMAIN

@@ -34,7 +34,10 @@ def make_sort_key(tag: str) -> list[tuple[int, int, str]]:
 def compile_rule(rule: str, tag: str) -> re.Pattern[str] | None:
     """Return a pattern of the tags that `rule` allows as updates of `tag`; None for `digest`.
 
-    Raises InvalidArgument.
+    `minor` keeps the first number and `patch` the first two. Both keep the count of numbers and the
+    suffix, except its build numbers. A pre-release also matches other pre-releases of its version.
+    `/REGEX/` is used as given. Raises InvalidArgument for an invalid rule, or if `minor` or `patch`
+    gets a tag that is not a version.
     """
     if rule == "digest":
         return None
@@ -68,7 +71,11 @@ def _escape_suffix(suffix: str | None) -> str:
 
 
 def list_allowed_tags(pattern: re.Pattern[str], current: str, tags: Iterable[str]) -> list[str]:
-    """Return the matching tags that are not lower than the tag `current`, highest last."""
+    """Return the matching tags that are `current` or higher, highest last.
+
+    If `current` does not match the pattern, a tag is left out only if both are versions and the tag
+    is not higher.
+    """
     lowest = make_sort_key(current)
     matching = sorted((make_sort_key(tag), tag) for tag in filter(pattern.fullmatch, tags))
     if not pattern.fullmatch(current):  # then only versions can be compared, and not `latest`
@@ -82,7 +89,11 @@ def list_allowed_tags(pattern: re.Pattern[str], current: str, tags: Iterable[str
 
 
 def diagnose_rule(rule: str, tag: str, available: list[str]) -> str:
-    """Explain why a rule can never find a newer tag and suggest another, or return ""."""
+    """Explain why a rule can never find a newer tag and suggest another, or return "".
+
+    The reasons are: a regex matches no available tag, the tag has too few numbers for the rule, or
+    the highest version has a different suffix.
+    """
     pattern = compile_rule(rule, tag)
     version = _VERSION_PATTERN.fullmatch(tag)
     if pattern is None or version is None or rule not in _FIXED_NUMBERS:
@@ -115,8 +126,9 @@ def diagnose_rule(rule: str, tag: str, available: list[str]) -> str:
 def decide_keep_update(declared: str, installed: str, rules: Iterable[str]) -> tuple[bool, str]:
     """Return whether a service keeps its automatically updated image, and a warning or "".
 
-    The `installed` image is kept if one of the `rules` allows it as an update of the tag that the
-    Compose file declares.
+    The `installed` image is kept, with a warning, if one of the `rules` allows it as an update of
+    the tag that the Compose file declares. Otherwise there is a warning only if the declared tag is
+    a lower version of the same repository. Invalid rules are ignored.
     """
     old, new = (parse_reference(image).with_default_tag() for image in (declared, installed))
     if old.name != new.name or not (old.tag and new.tag):

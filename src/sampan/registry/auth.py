@@ -139,9 +139,9 @@ class Authorizer:
     ) -> str | None:
         """Return the Authorization value that answers the challenges; None if none is needed.
 
-        Fetches a token unless one is cached; `fresh` bypasses a token that was just refused.
-        `request` (method, URL) is for error messages. Raises ErrorResponse, Unreachable,
-        NoBasicCredentials.
+        The credentials' registry token takes precedence, then Bearer, then Basic. Fetches a token
+        unless one is cached; `fresh` bypasses a token that was just refused. `request` (method,
+        URL) is for error messages. Raises ErrorResponse, Unreachable, NoBasicCredentials.
         """
         by_scheme = {challenge.scheme: challenge for challenge in reversed(challenges)}
         if not by_scheme:
@@ -166,8 +166,10 @@ class Authorizer:
     ) -> Token:
         """Fetch a new token from the token server, bypassing the cache.
 
-        Raises Unreachable, or ErrorResponse, also if credentials would be sent over plain HTTP to a
-        host that isn't configured as insecure.
+        An identity token is exchanged by an OAuth2 POST, with a fallback to GET after 404 or 405.
+        `offline` makes the GET ask for a refresh token. Raises Unreachable, or ErrorResponse, also
+        for an invalid realm, or if credentials would be sent over plain HTTP to a host that isn't
+        configured as insecure.
         """
         realm = challenge.parameters.get("realm", "")
         if not realm.startswith(("http://", "https://")):
@@ -203,7 +205,11 @@ class Authorizer:
         *,
         fresh: bool,
     ) -> Token:
-        """Return a cached token, or fetch one for all requests that wait for it."""
+        """Return an unexpired cached token, or fetch one for all requests that wait for it.
+
+        `fresh` rejects the token that is cached at the time of the call. The cache keeps the newest
+        `MAX_CACHED_TOKENS`.
+        """
         key = (
             challenge.parameters.get("realm", ""),
             challenge.parameters.get("service", ""),
@@ -224,7 +230,11 @@ class Authorizer:
             return token
 
     async def _request_token(self, request: _TokenRequest, challenge: Challenge) -> Token:
-        """Request a token, retrying temporary errors. Raises ErrorResponse, Unreachable."""
+        """Request a token, retrying temporary error responses with backoff.
+
+        The last attempt's ErrorResponse is marked `is_final`. Unreachable is raised without a
+        retry.
+        """
         attempts = self._transport.settings.max_attempts
         for attempt in range(1, attempts + 1):
             try:
@@ -237,6 +247,11 @@ class Authorizer:
         raise AssertionError("no attempt was made")
 
     async def _request_token_once(self, request: _TokenRequest, challenge: Challenge) -> Token:
+        """Send one token request: POST if it has a body, else GET.
+
+        The token's lifetime is at least 60 seconds, less a 10-second margin. Raises ErrorResponse
+        for an error status or a response without a token.
+        """
         method = "POST" if request.body else "GET"
         async with self._transport.request(
             method, request.url, headers=request.headers, body=request.body, registry=challenge.host
@@ -261,7 +276,10 @@ class Authorizer:
 def _make_get_request(
     realm: str, scopes: Sequence[str], credentials: Credentials, query: list[tuple[str, str]]
 ) -> _TokenRequest:
-    """Build the GET token request, which every token server supports."""
+    """Build the GET token request, which every token server supports.
+
+    With a username, it has Basic authentication and an `account` parameter.
+    """
     query = query + [("scope", scope) for scope in scopes]
     headers = {}
     if credentials.username:
@@ -286,4 +304,5 @@ def format_basic_auth(credentials: Credentials) -> str:
 
 
 def _make_auth_error(text: str) -> ErrorResponse:
+    """Return an ErrorResponse with status 0 and this message."""
     return ErrorResponse(status=0, items=(ErrorItem("", text),), reason="")

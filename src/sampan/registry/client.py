@@ -270,6 +270,10 @@ class Repository:
     async def _send_with_retries(
         self, stack: AsyncExitStack, request: "_Request", attempts: int
     ) -> aiohttp.ClientResponse:
+        """Send the request up to `attempts` times, with backoff, until its status is expected.
+
+        Retries Unreachable and temporary errors, except a mirror's 500. Raises the last error.
+        """
         for attempt in range(1, attempts + 1):
             try:
                 response = await self._send_with_renewal(stack, request)
@@ -367,7 +371,10 @@ class Repository:
         return response
 
     def _choose_timeout_s(self, method: str) -> float:
-        """Return the timeout for response headers, which is short for mirrors."""
+        """Return the timeout for response headers: 10 minutes for reads, an hour for uploads.
+
+        Mirrors and other methods get `READ_TIMEOUT_S`.
+        """
         if self.endpoint.mirror:
             return READ_TIMEOUT_S
         return _RESPONSE_TIMEOUTS_S.get(method, READ_TIMEOUT_S)
@@ -389,6 +396,7 @@ class _Request(Struct, frozen=True):
 
 
 def is_missing(error: ErrorResponse) -> bool:
+    """Return whether the error is a 404, or has a code for an unknown name, manifest or blob."""
     return error.status == 404 or error.has_code(
         "MANIFEST_UNKNOWN", "NAME_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"
     )

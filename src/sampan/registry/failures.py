@@ -95,7 +95,11 @@ class _ErrorBody(msgspec.Struct, frozen=True):
 
 
 async def read_error(response: aiohttp.ClientResponse) -> ErrorResponse:
-    """Build the error of a response with an error status, whatever its body is."""
+    """Build the error of a response with an error status, whatever its body is.
+
+    A 401 becomes DENIED if its challenge says `insufficient_scope`, and UNAUTHORIZED if its body
+    has no errors. Retry-After is included.
+    """
     items: tuple[ErrorItem, ...] = ()
     body = b""
     try:
@@ -144,7 +148,10 @@ def make_unreachable(method: str, url: str, error: BaseException) -> Unreachable
 
 
 def is_temporary(error: ErrorResponse) -> bool:
-    """Return whether a prompt retry may succeed."""
+    """Return whether a prompt retry may succeed: for 408, 429, 499, 500, 502-504 and 520-524.
+
+    Returns False if the error is final, reports a full disk, or has a Retry-After above 30 seconds.
+    """
     if error.is_final or "no space left" in error.message:
         return False
     return error.status in _TEMPORARY_STATUSES and (error.retry_after_s or 0.0) <= MAX_RETRY_AFTER_S
@@ -159,7 +166,10 @@ def is_transfer_retryable(error: ErrorResponse) -> bool:
 
 
 async def sleep_backoff(attempt: int, error: ErrorResponse | None = None) -> None:
-    """Sleep for the Retry-After of `error`, or else an exponential backoff with jitter."""
+    """Sleep for the Retry-After of `error`, or else an exponential backoff with jitter.
+
+    Retry-After is capped at 30 seconds.
+    """
     jitter = random.uniform(0.75, 1.25)  # noqa: S311 - not a secret
     seconds = min(INITIAL_BACKOFF_S * 2 ** (attempt - 1), MAX_BACKOFF_S) * jitter
     if error is not None and error.retry_after_s is not None:

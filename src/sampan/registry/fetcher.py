@@ -75,7 +75,11 @@ async def stream_blob(
 async def _read_once(
     repository: Repository, source: str, descriptor: Descriptor, offset: int, *, use_range: bool
 ) -> AsyncGenerator[bytes, None]:
-    """Yield a blob's bytes from `offset` on, with one request."""
+    """Yield a blob's bytes from `offset` on, with one request and no retry.
+
+    Raises Unreachable for an interruption, BlobCorrupt for a wrong length or range, and
+    ErrorResponse, with status 416 for a range of gzip-encoded content.
+    """
     headers = AS_STORED | ({"Range": f"bytes={offset}-"} if offset and use_range else {})
     async with repository.request(
         "GET", source, headers=headers, expect=(200, 206), retry=False

@@ -81,7 +81,11 @@ def select_credentials(keychain: Mapping[str, Credentials], domain: str) -> Cred
 
 
 def convert_auth_config(config: Any) -> Credentials:
-    """Convert an object with Docker's AuthConfig fields. Raises ValueError for a bad `auth`."""
+    """Convert an object with Docker's AuthConfig fields.
+
+    Raises ValueError for a bad `auth`. The base64 `auth` is used only without a username. Trailing
+    NULs are stripped from the password.
+    """
     username = config.username or ""
     password = config.password or ""
     if config.auth and not username:
@@ -96,7 +100,10 @@ def convert_auth_config(config: Any) -> Credentials:
 
 
 def parse_server(server: str) -> str:
-    """Return the registry's domain in an address that may have a scheme and a path."""
+    """Return the registry's domain in an address that may have a scheme and a path.
+
+    All of Docker Hub's addresses give `HUB_DOMAIN`.
+    """
     host = server.removeprefix("https://").removeprefix("http://").partition("/")[0]
     return HUB_DOMAIN if host in {"index.docker.io", HUB_REGISTRY} or server == HUB_INDEX else host
 

@@ -22,7 +22,8 @@ class RegistryLogins:
     async def login(self, credentials: Credentials) -> str:
         """Check credentials at their registry; return its identity token, or "".
 
-        Raises Unauthenticated (including LoginRefused), Unreachable, or ErrorResponse.
+        The default registry is Docker Hub. Tries each endpoint until one responds. Raises
+        Unauthenticated (including LoginRefused), Unreachable, or ErrorResponse.
         """
         domain = parse_server(credentials.server_address) or HUB_DOMAIN
         failure: Unreachable | None = None
@@ -40,7 +41,11 @@ class RegistryLogins:
 async def _login_at(
     registries: Registries, endpoint: RegistryEndpoint, credentials: Credentials
 ) -> str:
-    """Check the credentials at the endpoint; return its identity token, or "" for none."""
+    """Check the credentials at the endpoint; return its identity token, or "" for none.
+
+    A registry without authentication accepts any credentials. Raises Unauthenticated if the token
+    server refuses them, and LoginRefused if the registry does.
+    """
     url = f"{endpoint.base}/v2/"
     headers = {}
     identity_token = ""

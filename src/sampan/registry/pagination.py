@@ -100,7 +100,11 @@ async def _read_tags(
     cached_pages: Mapping[str, ListPage] | None,
     on_page: Callable[[str, ListPage], None],
 ) -> list[str]:
-    """Read all pages of tags. After a full page without a next link, continue with `last`."""
+    """Read all pages of tags, without duplicates, calling `on_page` for each.
+
+    After a full page without a next link, continues with `last`. After 400 or 405, starts again
+    without paging parameters. Raises DataLoss for an invalid or endless list.
+    """
     seen_tags: dict[str, None] = {}
     query = urlencode({"n": PAGE_SIZE})
     for _ in range(MAX_PAGES):

@@ -48,12 +48,18 @@ class BlobPusher:
         self._workers = workers
 
     async def has_blob(self, digest: Digest) -> bool:
+        """Return whether a HEAD request finds the blob; 403 and 405 count as missing."""
         return await self._exists(f"blobs/{digest}", {})
 
     async def has_manifest(self, digest: Digest) -> bool:
+        """Return whether a HEAD request finds the manifest; 403 and 405 count as missing."""
         return await self._exists(f"manifests/{digest}", ACCEPT_HEADER)
 
     async def _exists(self, path: str, headers: dict[str, str]) -> bool:
+        """Return whether a HEAD request finds `path`; 403 and 405 count as missing.
+
+        Raises ErrorResponse for other errors.
+        """
         try:
             async with self._repository.request("HEAD", path, headers=headers):
                 return True
@@ -65,7 +71,10 @@ class BlobPusher:
             raise
 
     async def mount(self, digest: Digest, source: str) -> bool:
-        """Try a cross-repository blob mount from `source`; return False if it fails."""
+        """Try a cross-repository blob mount from `source`, once; return False if it fails.
+
+        An upload session that the registry opens instead is cancelled.
+        """
         query = urlencode({"mount": digest, "from": source})
         try:
             async with self._repository.request(
@@ -132,7 +141,10 @@ class BlobPusher:
     async def _upload_once(
         self, digest: LazyDigest, size_bytes: int | None, chunks: ChunkSource, progress: Progress
     ) -> None:
-        """Upload the blob in one session; delete the session on failure or cancellation."""
+        """Upload the blob in one session; delete the session on failure or cancellation.
+
+        Without `size_bytes`, an error of `chunks` is raised as itself instead of as Unreachable.
+        """
         location = await self._open_session()
         source_errors: list[Exception] = []  # aiohttp would report them as connection errors
 
@@ -170,7 +182,7 @@ class BlobPusher:
             raise
 
     async def _open_session(self) -> str:
-        """Start a blob upload, and return its URL."""
+        """Start a blob upload, without a retry, and return its URL. Raises NoUploadLocation."""
         async with self._repository.request(
             "POST",
             "blobs/uploads/",

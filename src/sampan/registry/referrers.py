@@ -34,7 +34,11 @@ def format_fallback_tag(digest: str) -> str:
 
 
 async def list_referrers(repository: Repository, digest: str) -> Referrers:
-    """Return a manifest's referrers, by the API or the fallback tag. Raises ErrorResponse."""
+    """Return a manifest's referrers, by the API or the fallback tag.
+
+    The tag is used if the API responds with 4xx, 501 or invalid JSON. Raises ErrorResponse for
+    other errors.
+    """
     referrers: tuple[Descriptor, ...] = ()
     try:
         async for _, page in read_pages(repository, f"referrers/{digest}"):
@@ -49,7 +53,7 @@ async def list_referrers(repository: Repository, digest: str) -> Referrers:
 
 
 async def _read_fallback_index(repository: Repository, digest: str) -> tuple[Descriptor, ...]:
-    """Return the referrers of `digest` from the index under its fallback tag, if any."""
+    """Return the referrers of `digest` from its fallback tag; none if missing or not an index."""
     try:
         index_blob = await fetch_manifest(repository, format_fallback_tag(digest))
         return msgspec.json.decode(index_blob.data, type=_Page).manifests
@@ -64,7 +68,10 @@ async def _read_fallback_index(repository: Repository, digest: str) -> tuple[Des
 async def add_referrers(
     repository: Repository, digest: str, entries: tuple[Descriptor, ...]
 ) -> None:
-    """Add the entries to the fallback tag's index, unless the registry has the referrers API."""
+    """Add the entries to the fallback tag's index, unless the registry has the referrers API.
+
+    Entries that are already listed are skipped; if all are, nothing is pushed.
+    """
     existing = await list_referrers(repository, digest)
     existing_digests = {entry.digest for entry in existing.entries}
     missing = tuple(entry for entry in entries if entry.digest not in existing_digests)

@@ -130,7 +130,8 @@ class ManifestResolver:
     ) -> tuple[Repository, ManifestBlob]:
         """Fetch the manifest or index that a reference names, with its repository.
 
-        Skips mirrors that fail. Raises NotFound, Unreachable, ErrorResponse.
+        Skips mirrors that fail. With `find_stored`, a HEAD comes first, and a stored manifest is
+        not fetched. Raises NotFound (also for denied access), Unreachable, ErrorResponse.
         """
         target = reference.digest or reference.tag or "latest"
         failure: Exception | None = None
@@ -155,7 +156,10 @@ class ManifestResolver:
     async def fetch_platforms(
         self, reference: Reference, *, credentials: Credentials
     ) -> tuple[Descriptor, list[Platform]]:
-        """Return the descriptor that a reference names, and the platforms that it offers."""
+        """Return the descriptor that a reference names, and the platforms that it offers.
+
+        For a single manifest, the platform comes from its config; an invalid config gives none.
+        """
         repository, root = await self.fetch_root(reference, credentials=credentials)
         document = _parse_blob(root)
         if isinstance(document, Index):
@@ -168,7 +172,7 @@ class ManifestResolver:
             return root.descriptor, []
 
     async def list_tags(self, reference: Reference, *, credentials: Credentials) -> list[str]:
-        """Return all tags of a repository, sorted."""
+        """Return all tags of a repository, sorted. Raises NotFound if it is missing or denied."""
         sources = self._registries.iter_repositories(reference, credentials, actions=PULL_ACTIONS)
         try:
             return sorted(await list_tags(sources))  # older registries don't sort
@@ -183,7 +187,11 @@ async def _select_manifest(
     platform: Platform | None,
     find_stored: StoredManifestLookup | None,
 ) -> ResolvedManifest:
-    """Follow indexes from `root` down to the image manifest for the platform, or the host's."""
+    """Follow indexes from `root` down to the image manifest for the platform, or the host's.
+
+    Stored manifests are not fetched. Raises Unsupported if the result is not a container image, and
+    the error of `select_manifest` if no platform matches.
+    """
     document = _parse_blob(root)
     blob = root
     while isinstance(document, Index):  # an index of indexes is legal; digests can't loop
@@ -222,7 +230,12 @@ async def head_manifest(
 async def fetch_manifest(
     repository: Repository, target: str, *, expected: Descriptor | None = None
 ) -> ManifestBlob:
-    """Fetch a manifest by tag or digest, and verify it. Raises ErrorResponse, ManifestCorrupt."""
+    """Fetch a manifest by tag or digest, and verify its digest and any `expected` size.
+
+    A tag is verified against Docker-Content-Digest, if present. An unknown Content-Type is replaced
+    by the document's media type, or else Docker's. Raises ErrorResponse, ManifestCorrupt, and
+    InvalidArgument above 4 MiB.
+    """
     async with repository.request("GET", f"manifests/{target}", headers=ACCEPT_HEADER) as response:
         data = await read_limited(response, MAX_MANIFEST_BYTES)
         media_type = response.headers.get("Content-Type", "").partition(";")[0].strip()
@@ -255,7 +268,11 @@ async def fetch_small_blob(
 
 
 def translate_registry_error(error: ErrorResponse, reference: Reference) -> Exception:
-    """Convert a registry error to Docker's error for this image; return others unchanged."""
+    """Convert a registry error to Docker's error for this image; return others unchanged.
+
+    403, DENIED and Docker Hub's 401 become PullDenied, NAME_UNKNOWN becomes RepositoryMissing, and
+    other missing content becomes ManifestMissing.
+    """
     if reference.domain == DEFAULT_DOMAIN and error.status == 401:
         return PullDenied(reference=reference, error=error)
     if error.status == 403 or error.has_code("DENIED"):
@@ -276,6 +293,7 @@ def _try_parse_digest(digest: str) -> Digest | None:
 
 
 def _read_media_type(data: bytes) -> str | None:
+    """Return a JSON document's `mediaType`, or None if it has none or is invalid."""
     class Typed(msgspec.Struct):
         mediaType: str = ""
 
@@ -286,4 +304,5 @@ def _read_media_type(data: bytes) -> str | None:
 
 
 def _parse_blob(blob: ManifestBlob) -> Manifest | Index:
+    """Parse a manifest or index, leaving out unsupported entries."""
     return parse_manifest(blob.data, blob.descriptor.mediaType, skip_unsupported=True)

@@ -114,6 +114,7 @@ def get_registry_host(settings: RegistrySettings, domain: str) -> str:
 
 
 def list_mirrors(settings: RegistrySettings, domain: str) -> tuple[str, ...]:
+    """Return the mirrors of a registry; for Docker Hub, `settings.mirrors` come first."""
     mirrors = settings.mirrors_of.get(domain, ())
     return (*settings.mirrors, *mirrors) if domain == HUB_DOMAIN else mirrors
 
@@ -121,7 +122,10 @@ def list_mirrors(settings: RegistrySettings, domain: str) -> tuple[str, ...]:
 def list_endpoints(
     settings: RegistrySettings, domain: str, *, pull: bool
 ) -> list[RegistryEndpoint]:
-    """Return the URLs to try for a registry, in order; mirrors only for a `pull`."""
+    """Return the URLs to try for a registry, in order; mirrors only for a `pull`.
+
+    The order is: mirrors, HTTPS, and HTTP if the registry is insecure.
+    """
     endpoints = []
     for mirror in list_mirrors(settings, domain) if pull else ():
         host = urlsplit(mirror).netloc

@@ -41,6 +41,7 @@ class SharedTransfer(Generic[Progress, Result]):
         return self._task is not None and self._task.done()
 
     def publish(self, progress: Progress) -> None:
+        """Send an update to all watchers, and keep it for those that subscribe later."""
         self._last_progress = [progress]
         for watcher in self._watchers:
             watcher(progress)
@@ -60,7 +61,7 @@ class SharedTransfer(Generic[Progress, Result]):
         return await shield(self._task)
 
     async def stop(self) -> None:
-        """Cancel the transfer, wait for it, and release its resources."""
+        """Cancel the transfer, wait for it ignoring its error, and release its resources."""
         assert self._task is not None
         self._task.cancel()
         with suppress(asyncio.CancelledError, Exception):  # waiters already got the error

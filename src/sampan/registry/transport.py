@@ -118,13 +118,13 @@ class Transport:
         self._tls_contexts: dict[tuple[str, ...], _CachedTlsContext] = {}  # by host and files
 
     def reconfigure(self, settings: RegistrySettings) -> None:
-        """Use new settings for the next requests."""
+        """Use new settings for the next requests; drop cached TLS contexts and DNS pins."""
         self.settings = settings
         self._tls_contexts.clear()
         self._resolver.clear_pins()
 
     async def detect_insecure(self, host: str) -> bool:
-        """Mark a host as insecure if it resolves into an insecure network.
+        """Mark a host as insecure if it resolves into an insecure network, and pin it there.
 
         Returns whether the settings changed, which is never the case behind a proxy. This costs a
         DNS lookup, so call it only after TLS has failed.
@@ -180,7 +180,11 @@ class Transport:
     async def _follow_redirects(
         self, stack: AsyncExitStack, url: str, request: "_Request"
     ) -> aiohttp.ClientResponse:
-        """Send the request, following redirects; other origins get no token."""
+        """Send the request, following redirects; other origins get no Authorization header.
+
+        Methods other than GET and HEAD follow only 307 and 308. Raises ErrorResponse for too many
+        redirects or a downgrade to plain HTTP.
+        """
         redirect_statuses = (
             REDIRECT_STATUSES if request.method in {"GET", "HEAD"} else _METHOD_PRESERVING_REDIRECTS
         )
@@ -202,7 +206,7 @@ class Transport:
         )
 
     def _check_downgrade(self, url: str, target: str) -> None:
-        """Refuse a redirect from TLS to plain HTTP, except to insecure registries."""
+        """Raise ErrorResponse for a redirect from TLS to HTTP, except to insecure registries."""
         if url.startswith("https://") and not self.is_url_allowed(target):
             raise ErrorResponse(
                 status=0,
@@ -220,6 +224,10 @@ class Transport:
     async def _send(
         self, stack: AsyncExitStack, url: str, request: "_Request"
     ) -> aiohttp.ClientResponse:
+        """Send one request, through the proxy if any, without following redirects.
+
+        The response stays open until `stack` closes. Raises Unreachable.
+        """
         target = URL(url, encoded=True)
         body = request.body
         proxy = self.settings.proxies.find(url)
@@ -254,7 +262,11 @@ class Transport:
         return self._session
 
     def _choose_tls(self, url: URL, proxy: str | None, registry: str) -> ssl.SSLContext | bool:
-        """Return aiohttp's `ssl` argument; contexts are cached until their files change."""
+        """Return aiohttp's `ssl` argument; contexts are cached until their files change.
+
+        Uses the certs.d files of both the URL's host and `registry`. An insecure host gives False.
+        Plain HTTP gives True, or a default context for an HTTPS proxy.
+        """
         host = url.raw_authority
         if url.scheme != "https":
             return make_client_context() if proxy and proxy.startswith("https:") else True
@@ -305,7 +317,7 @@ def resolve_location(url: str, location: str) -> str:
 
 
 def _list_certificates(directory: Path) -> dict[Path, int]:
-    """Return the files of a certs.d directory with their mtimes."""
+    """Return the files of a certs.d directory with their mtimes, sorted; {} if it is missing."""
     try:
         return {path: path.stat().st_mtime_ns for path in sorted(directory.iterdir())}
     except (FileNotFoundError, NotADirectoryError):
@@ -325,7 +337,10 @@ def _build_tls_context(
 
 
 def _add_certificate(context: ssl.SSLContext, path: Path, files: list[Path]) -> None:
-    """Load a CA (.crt) or client certificate (.cert), whose key must be among `files`."""
+    """Load a CA (.crt) or client certificate (.cert); other files load nothing.
+
+    Raises InvalidArgument for a .cert or .key whose counterpart is not among `files`.
+    """
     if path.suffix == ".crt":
         context.load_verify_locations(path)
     elif path.suffix == ".cert":

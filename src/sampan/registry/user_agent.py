@@ -31,7 +31,11 @@ def use_client_agent(client_agent: str) -> Iterator[None]:
 
 
 def format_user_agent() -> str:
-    """Return the User-Agent for a request of the running task."""
+    """Return the User-Agent for a request of the running task.
+
+    Within `use_client_agent`, it ends with `UpstreamClient(...)`: the client's agent, cut to 256
+    characters and escaped.
+    """
     clients = _client_agents.get()
     if not clients:
         return ENGINE_AGENT

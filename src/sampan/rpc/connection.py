@@ -237,6 +237,7 @@ class GrpcConnection(asyncio.Protocol):
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Fail all streams, cancel the served calls, and notify the upgraded socket."""
         self._mark_lost()
         self._connection.connection_lost(exc)
 
@@ -249,6 +250,10 @@ class GrpcConnection(asyncio.Protocol):
     # --- internals --------------------------------------------------------------------------
 
     def _on_event(self, event: Event) -> None:
+        """Dispatch an h2 event: start a call, feed or reset a stream, or wake blocked senders.
+
+        GOAWAY closes the transport. Events of unknown streams are ignored.
+        """
         match event:
             case RequestReceived():
                 self._accept(event.stream_id, _decode_headers(event.headers))
@@ -308,7 +313,11 @@ class GrpcConnection(asyncio.Protocol):
         self._flush(self._inflow.remove_stream(stream_id))
 
     async def _serve(self, stream: GrpcStream) -> None:
-        """Run the call's handler and send its status; UNIMPLEMENTED for an unknown method."""
+        """Run the call's handler and send its status; UNIMPLEMENTED for an unknown method.
+
+        The stream is then reset if the peer has not ended it. A cancelled call or lost session is
+        only logged.
+        """
         path = stream.headers.get(":path", "")
         method = self._methods.get(path) or self._methods.get(path[: path.rfind("/") + 1])
         try:
@@ -331,7 +340,10 @@ class GrpcConnection(asyncio.Protocol):
             log.debug("nobody waits for the answer of %s: %s", path, error)
 
     async def _await_status(self, path: str, work: Awaitable[None]) -> Status:
-        """Await a handler, and return OK or the status for its exception."""
+        """Await a handler, and return OK or the status for its exception.
+
+        An exception that is not a SampanError goes through `on_unexpected` first.
+        """
         try:
             await work
         except SampanError as error:
@@ -372,7 +384,10 @@ class GrpcConnection(asyncio.Protocol):
 
 
 def _start_h2(is_client: bool) -> H2Connection:
-    """Create and initiate an HTTP/2 state machine, as the client if `is_client`."""
+    """Create and initiate an HTTP/2 state machine, as the client if `is_client`.
+
+    The window, frame and header limits are raised to this module's constants.
+    """
     connection = H2Connection(
         H2Configuration(client_side=is_client, header_encoding="utf-8", logger=None)
     )

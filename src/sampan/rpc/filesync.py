@@ -109,7 +109,11 @@ class FileSender:
                 reader.exception()
 
     async def _read_requests(self) -> None:
-        """Queue the receiver's requests until it reports that it has everything."""
+        """Queue the receiver's requests until its FIN; always queue None at the end.
+
+        Raises SenderFailed for an ERR packet or an unknown file, and SessionLost if the call ends
+        first.
+        """
         try:
             while (message := await self._exchange.receive()) is not None:
                 packet = decode(Packet, message)
@@ -170,7 +174,10 @@ class FileReceiver:
                 return
 
     async def _receive(self) -> None:
-        """Process the peer's packets until the transfer ends; raise SessionLost if it breaks."""
+        """Process the peer's packets until the transfer ends; raise SessionLost if it breaks.
+
+        Reports the total bytes received after each packet that the sink does not have cached.
+        """
         while (message := await self._exchange.receive()) is not None:
             self._size_bytes += len(message)
             if self._sink.reuse_cached(message):
@@ -182,7 +189,11 @@ class FileReceiver:
         raise SessionLost
 
     def _handle_packet(self, packet: Packet, message: bytes) -> bool:
-        """Handle one packet; return whether it was the last."""
+        """Handle one packet; return whether it was the sender's FIN.
+
+        Queues our FIN once the listing and all requested files are complete. Raises SenderFailed
+        for an ERR packet.
+        """
         match packet.type:
             case PacketType.STAT:
                 self._handle_stat(packet.stat, message)
@@ -214,7 +225,11 @@ class FileReceiver:
 
 
 def convert_stat(stat: Stat) -> TarEntry:
-    """Convert fsutil's description of a file to a tar entry."""
+    """Convert fsutil's description of a file to a tar entry.
+
+    A regular file with a link name is a hard link, and a socket is UNKNOWN. Only regular files keep
+    their size, and only they and directories their xattrs.
+    """
     kind = _KINDS.get(stat.mode & _TYPE_MASK, TarKind.UNKNOWN)
     if kind is TarKind.REGULAR and stat.linkname:
         kind = TarKind.HARD_LINK

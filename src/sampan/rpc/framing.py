@@ -40,7 +40,10 @@ class Deframer:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Add data; return the messages that are complete now. Raises BadFrame."""
+        """Add data; return the messages that are complete now.
+
+        Raises BadFrame for a compressed message or one above `MAX_MESSAGE_BYTES`.
+        """
         if not self._buffer and len(data) >= _HEADER.size:  # fast path: exactly one message
             compressed, length = _HEADER.unpack_from(data)
             if not compressed and length + _HEADER.size == len(data) <= MAX_MESSAGE_BYTES:
@@ -75,7 +78,10 @@ def make_trailers(status: Status) -> Headers:
 
 
 def parse_trailers(headers: Mapping[str, str]) -> Status:
-    """Return the status in a call's trailers; its code is UNKNOWN if they have none."""
+    """Return the status in a call's trailers; its code is UNKNOWN if they have none.
+
+    Details that cannot be decoded are dropped.
+    """
     try:
         code = int(headers.get("grpc-status", ""))
     except ValueError:

@@ -175,6 +175,9 @@ class RunPage(Message):
 
 
 def choose_exit_status(run: JobRun) -> int:
-    """Return the CLI exit status: the run's own, 124 on timeout, or 130 if cancelled."""
+    """Return the CLI exit status: the run's own, 124 on timeout, or 130 if cancelled.
+
+    A run without an exit code gives 1 if it failed, else 0.
+    """
     code = run.exit_code.value if run.exit_code else int(run.state == FAILED)
     return {TIMED_OUT: 124, CANCELLED: 130}.get(run.state, code)

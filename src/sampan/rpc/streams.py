@@ -137,7 +137,10 @@ class GrpcStream:
             self._connection.write_data(self.id, b"", end=True)
 
     def _check_writable(self) -> None:
-        """Raise if the stream has failed or the peer has sent its final status."""
+        """Raise if the stream has failed or the peer has sent its final status.
+
+        A non-OK status raises CallFailed, and OK raises SessionLost.
+        """
         if self._failure is not None:
             raise self._failure
         if self._status is not None and self._ended:

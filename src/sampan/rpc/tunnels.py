@@ -34,7 +34,10 @@ class Tunnel:
             self.disconnected.set_result(None)
 
     async def run(self) -> None:
-        """Move bytes both ways until either side ends. Call this after `take_over`."""
+        """Move bytes both ways until either side ends, then call the protocol's `connection_lost`.
+
+        Call this after `take_over`.
+        """
         assert self._transport is not None
         transport = self._transport
         tasks = [
@@ -56,13 +59,13 @@ class Tunnel:
         raise NotImplementedError
 
     async def _read(self, transport: "_Transport") -> None:
-        """Pass the carrier's bytes to the transport's protocol until the carrier ends."""
+        """Pass the carrier's bytes to the transport's protocol until the carrier ends or fails."""
         with suppress(SampanError, OSError):  # an error ends the connection
             while (data := await self.receive()) is not None:
                 transport.protocol.data_received(data)
 
     async def _write(self, transport: "_Transport") -> None:
-        """Send the transport's queued bytes over the carrier until either ends."""
+        """Send the transport's queued bytes, in chunks, until it closes or the carrier fails."""
         with suppress(SampanError, OSError):
             while (data := await transport.get_outgoing()) is not None:
                 for start in range(0, len(data), _CHUNK_BYTES):

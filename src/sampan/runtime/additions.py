@@ -26,9 +26,10 @@ class SpecAdditions(Collaborator, kw_only=True):
     ) -> None:
         """Add a time namespace, if supported, and the requested CDI devices to `spec`.
 
-        `mount_destinations` are those of the container's own mounts. Raises Internal for an
-        unresolvable CDI device, and Unsupported if the runtime cannot move a device's network
-        interface.
+        There is no time namespace in a user namespace or when joining a PID namespace. A rootless
+        engine drops the device cgroup rules of a container with CDI devices. `mount_destinations`
+        are those of the container's own mounts. Raises Internal for an unresolvable CDI device, and
+        Unsupported if the runtime cannot move a device's network interface.
         """
         linux = spec["linux"]
         in_user_namespace = "uidMappings" in linux or read_privileges().ids is not None

@@ -55,6 +55,7 @@ class CgroupWarmer:
             self._active_runtimes -= 1
 
     def close(self) -> None:
+        """Stop the thread and wait for it; later calls of `expect_migrations` do nothing."""
         self._procs_file = None
         self._until_s = -MAX_WARM_S
         self._executor.shutdown()

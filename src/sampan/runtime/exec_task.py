@@ -44,7 +44,11 @@ class ExecTask(Collaborator):
 
 
 def make_exec_request(spec: ExecSpec) -> dict[str, Any]:
-    """Return the request that asks a container's monitor to start the exec."""
+    """Return the request that asks a container's monitor to start the exec.
+
+    `process` is the OCI process as JSON text, with `consoleSize` for a terminal of known size. Rows
+    and columns are capped at 65535.
+    """
     process = {**spec.process, "terminal": spec.terminal}
     # Monitors of earlier versions crash on an out-of-range size.
     rows, columns = (min(size, MAX_TERMINAL_SIZE) for size in spec.console_size)

@@ -37,7 +37,10 @@ _NOT_A_DIRECTORY_HINT = (
 
 
 def extract_cause(text: str, command: str) -> str:
-    """Return the cause from the runtime's error output, in runc's wording."""
+    """Return the last line of the runtime's error output, in runc's wording.
+
+    Colors, timestamps and runc's prefixes are removed. Empty output gives "unknown failure".
+    """
     last_line = text.strip().splitlines()[-1].strip() if text.strip() else "unknown failure"
     # Crun adds them on a terminal.
     last_line = _TIMESTAMP_PATTERN.sub("", _COLOR_CODE_PATTERN.sub("", last_line))
@@ -69,7 +72,11 @@ def choose_exit_code(cause: str) -> int:
 def make_launch_error(
     text: str, *, runtime: str, command: str, operation: str = "create"
 ) -> LaunchFailed:
-    """Return Docker's error for the runtime's output. `operation` is "create" or "exec"."""
+    """Return Docker's error for the runtime's output.
+
+    `operation` is "create" or "exec". It carries the exit code. "Not a directory" gets Docker's
+    hint about mounts.
+    """
     cause = extract_cause(text, command)
     code = choose_exit_code(cause)
     if "not a directory" in cause.lower():

@@ -51,6 +51,7 @@ class LogSenderProcess:
             self._task = None
 
     async def _supervise(self) -> None:
+        """Run a sender forever, restarting it after a delay; errors are logged."""
         while True:
             try:
                 await self._run_once()
@@ -59,7 +60,10 @@ class LogSenderProcess:
             await asyncio.sleep(RESTART_DELAY_S)
 
     async def _run_once(self) -> None:
-        """Start a sender and log its reports until it exits."""
+        """Start a sender in its own session, and log its reports until it exits.
+
+        Then waits `RESTART_DELAY_S` and reaps it. Cancellation only disconnects from the sender.
+        """
         parent_socket, child_socket = socket.socketpair()
         with parent_socket, child_socket:
             pid = os.posix_spawn(  # noqa: ASYNC221 - returns at once

@@ -56,6 +56,7 @@ class Zygote:
         return self._process.pid if self._process is not None else None
 
     def start(self) -> None:
+        """Start the zygote in its own session, with a minimal environment, and log its pid."""
         parent_socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         null = open_null()
         try:
@@ -193,7 +194,10 @@ async def request_line(sock: socket.socket, request: dict[str, Any]) -> dict[str
 
 
 async def _exchange_lines(sock: socket.socket, request: bytes) -> bytes:
-    """Send a request and read exactly one line, since raw output may follow it directly."""
+    """Send a request and read exactly one line, since raw output may follow it directly.
+
+    Raises MonitorGone at EOF.
+    """
     loop = asyncio.get_running_loop()
     await loop.sock_sendall(sock, request)
     line = b""
@@ -209,7 +213,10 @@ async def _exchange_lines(sock: socket.socket, request: bytes) -> bytes:
 
 
 async def kill_monitor(state_dir: Path) -> None:
-    """Kill the monitor of `state_dir` and all its descendants, if there is one."""
+    """Send SIGKILL to the monitor of `state_dir` and all its descendants, if there is one.
+
+    Does nothing unless the socket's listener has `state_dir` as its working directory.
+    """
     try:
         sock = await connect(state_dir)
     except MonitorGone:
@@ -232,6 +239,7 @@ def _has_cwd(pid: int, state_dir: Path) -> bool:
 
 
 def _list_descendants(pid: int) -> list[int]:
+    """Return the pids of all descendants, parents first; none if the process is gone."""
     try:
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     except OSError:

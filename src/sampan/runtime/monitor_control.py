@@ -102,7 +102,10 @@ class ControlConnection(asyncio.Protocol):
                 raise MonitorTimeout from None
 
     async def _request(self, op: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Send the request `op` and await its result; raise MonitorRefused or MonitorGone."""
+        """Send the request `op` and await its `ok` result; raise MonitorRefused or MonitorGone.
+
+        A cancelled request is remembered, so that a late pause can be undone.
+        """
         if self._lost or self._transport is None:
             raise MonitorGone("the monitor is gone")
         serial = self._send(op, **arguments)
@@ -139,6 +142,10 @@ class ControlConnection(asyncio.Protocol):
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
+        """Mark the monitor as responsive and dispatch each complete line, logging failures.
+
+        Aborts the connection if more than `MAX_REQUEST_BYTES` are buffered.
+        """
         self._responsive.set()
         self._received += data
         if len(self._received) > MAX_REQUEST_BYTES and self._transport is not None:
@@ -153,6 +160,7 @@ class ControlConnection(asyncio.Protocol):
                 log.exception("a monitor's message wasn't understood")
 
     def connection_lost(self, error: Exception | None) -> None:
+        """Fail pending requests with MonitorGone, and call `on_lost`."""
         self._lost = True
         self._responsive.set()
         for future in self._pending.values():

@@ -97,7 +97,7 @@ def _closing(fd: int) -> Iterator[int]:
 
 
 def _touch(name: str, directory: int) -> None:
-    """Create an empty file in the open directory, unless the name exists."""
+    """Create an empty file with mode 0755 in the open directory, unless the name exists."""
     flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC
     with suppress(FileExistsError), _closing(os.open(name, flags, dir_fd=directory)) as fd:
         os.fchmod(fd, 0o755)
@@ -129,7 +129,12 @@ def find_placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
 def _is_placeholder_directory(
     upper: Path, lowers: Sequence[Path], path: str, placeholders: set[str]
 ) -> bool:
-    """Return whether an upper directory exists only as a mount point or for `placeholders`."""
+    """Return whether an upper directory exists only as a mount point or for `placeholders`.
+
+    It must contain nothing else. If it is new, /etc and /sbin also need a placeholder inside. If a
+    lower layer has it, it must have the same mode and owner and not be opaque, unless it replaces a
+    non-directory at /dev, /proc or /sys.
+    """
     upper_stat = _lstat(upper / path)
     if upper_stat is None or not stat.S_ISDIR(upper_stat.st_mode):
         return False

@@ -25,7 +25,11 @@ class RestartDecision(Struct, frozen=True):
 
 
 def check_restart_policy(policy: RestartSettings, *, auto_remove: bool) -> None:
-    """Raise InvalidArgument, with Docker's message, for an impossible restart policy."""
+    """Raise InvalidArgument, with Docker's message, for an impossible restart policy.
+
+    That is an unknown name, a retry count that is negative or not for `on-failure`, or a restarting
+    policy with `auto_remove`.
+    """
     if policy.Name not in _POLICY_NAMES:
         raise InvalidArgument(f"invalid restart policy: unknown policy '{policy.Name}'")
     if policy.MaximumRetryCount and policy.Name != "on-failure":
@@ -47,7 +51,7 @@ def decide_after_exit(
     last_delay_s: float,
     stopped_by_user: bool,
 ) -> RestartDecision:
-    """Decide whether and when to restart an exited container.
+    """Decide whether and when to restart an exited container; never after a user's stop.
 
     `last_delay_s` is 0 before its first restart.
     """
@@ -89,10 +93,10 @@ def decide_at_daemon_start(
     restart_count: int,
     stopped_by_user: bool,
 ) -> RestartDecision:
-    """Decide whether to start a stopped container when the daemon comes up.
+    """Decide whether to start a stopped container when the daemon comes up, without a delay.
 
     `always` restarts even after a manual stop, but `unless-stopped` doesn't. `on-failure` restarts
-    only a container that failed, or that was still running, as before a reboot.
+    only with a nonzero `exit_code` and below its retry limit, even after a manual stop.
     """
     match policy.Name:
         case "always":

@@ -59,7 +59,10 @@ def enter_namespaces(netns: Path) -> None:
 
 
 def _join_namespaces(netns: Path) -> bool:
-    """Join the namespaces of the oldest process that sees `netns`; return False without one."""
+    """Join the user and mount namespaces of the oldest process that sees `netns`.
+
+    Keeps the working directory. Returns False if there is no such process.
+    """
     pids = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal()]
     members = [pid for pid in pids if _is_in_engine_namespaces(pid, netns)]
     directory = Path.cwd()
@@ -107,7 +110,10 @@ def create_namespaces() -> None:
 
 
 def _render_mapping(program: str, ranges: tuple[IdRange, ...]) -> str:
-    """Return the command that gives this process's namespace the ranges."""
+    """Return the shell command that gives this process's namespace the ranges.
+
+    Raises Unsupported if `program` is not installed.
+    """
     path = shutil.which(program)
     if path is None:
         raise Unsupported(f"a rootless engine needs {program}", hint=dependencies.UIDMAP.hint())
@@ -116,6 +122,7 @@ def _render_mapping(program: str, ranges: tuple[IdRange, ...]) -> str:
 
 
 def _create_netns(path: Path) -> None:
+    """Move the calling thread into a new network namespace, and bind-mount it at `path`."""
     path.touch()
     libc.unshare(libc.CLONE_NEWNET)
     libc.mount(namespaces.CURRENT_NETNS, path, "", libc.MS_BIND)
@@ -139,8 +146,9 @@ def list_delegated_cgroups() -> list[Path]:
 def _request_systemd_scope() -> None:
     """Ask the user's systemd, if it runs, to move this process into a delegated scope.
 
-    Only the cgroups below that systemd instance belong to the account; a login session's does not.
-    Failures are ignored.
+    Waits up to 10 seconds for the move. Does nothing without busctl or cgroup v2, and ignores
+    failures. Only the cgroups below that systemd instance belong to the account; a login session's
+    does not.
     """
     busctl = shutil.which("busctl")
     if busctl is None or CgroupLayout.detect().version is not CgroupVersion.V2:
@@ -161,7 +169,8 @@ def _request_systemd_scope() -> None:
 def mount_delegated_cgroup() -> None:
     """Mount the account's topmost delegated cgroup, if any, over /sys/fs/cgroup.
 
-    If this process is directly in that cgroup, it first moves into the child `daemon`.
+    An earlier daemon's mount is removed first. If this process is directly in that cgroup, it first
+    moves into the child `daemon`.
     """
     mounts.unmount(ROOT, lazy=True)  # an earlier daemon's; the host's own is locked
     cgroups = list_delegated_cgroups()

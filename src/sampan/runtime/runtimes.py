@@ -53,9 +53,11 @@ class Runtimes:
         self.configure(configured, default)
 
     def configure(self, configured: Mapping[str, OciRuntime], default: str) -> None:
-        """Replace the set of runtimes and the default.
+        """Replace the runtimes by the installed and the configured ones, and set the default.
 
-        Raises Unavailable if there is no runtime, and UnknownRuntime for an unknown default.
+        An empty `default` means the preferred installed runtime. An earlier `fall_back_from_crun`
+        is applied again. Raises Unavailable if there is no runtime, and UnknownRuntime for an
+        unknown default.
         """
         available = {
             name: OciRuntime(name, path)
@@ -130,6 +132,7 @@ class RuntimeProgram:
         await self._workers.run(self._delete, container_id, timeout_s)
 
     def _delete(self, container_id: str, timeout_s: float) -> None:
+        """Run `delete --force`, only logging a failure. Raises subprocess.TimeoutExpired."""
         result = subprocess.run(
             [*self.argv, "delete", "--force", container_id],
             env={"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
@@ -156,7 +159,10 @@ def has_systemd_support(path: str) -> bool:
 
 
 def read_features(path: str) -> dict[str, Any]:
-    """Return the Linux part of a runtime's features; {} if it is too old to list them."""
+    """Return the Linux part of a runtime's features; {} if it is too old to list them.
+
+    For crun, "time" is added to the namespaces.
+    """
     try:
         features = json.loads(_query_runtime(path, "features"))
         if "run.oci.crun.version" in features.get("annotations", ()):  # crun omits "time"

@@ -32,7 +32,8 @@ class SealedPrograms:
     def find_sealed_fd(self, path: str) -> int | None:
         """Return the cached descriptor of a sealed copy of crun; the cache owns it.
 
-        Returns None for other runtimes, with SELinux, or on failure.
+        A changed binary is copied again, which closes the old descriptor. Returns None for other
+        runtimes, with SELinux, or on failure.
         """
         if not Path(path).name.startswith("crun"):  # others may need files next to their binary
             return None
@@ -55,6 +56,7 @@ class SealedPrograms:
             self._evict(path)
 
     def _evict(self, path: str) -> None:
+        """Drop the path's cache entry, if any, and close its descriptor."""
         _, fd = self._cache.pop(path, ((), None))
         if fd is not None:
             os.close(fd)
@@ -81,6 +83,7 @@ def _create_sealed_copy(path: str) -> int | None:
 
 
 def _create_memfd(name: str) -> int:
+    """Create an executable memfd, without MFD_EXEC if the kernel rejects that flag."""
     with suppress(OSError):  # EINVAL: a kernel before 6.3, where all are executable
         return libc.memfd_create(name, libc.MFD_EXEC)
     return libc.memfd_create(name)

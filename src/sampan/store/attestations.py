@@ -33,7 +33,10 @@ class StoredStatement(Struct, frozen=True):
 def list_attestation_entries(
     document: Index | Manifest | None, manifest: Digest
 ) -> Sequence[Descriptor]:
-    """Return the attestation entries of an index that are about one of its manifests."""
+    """Return the attestation entries of an index that are about one of its manifests.
+
+    Returns none if `document` is not an index.
+    """
     entries = document.manifests if isinstance(document, Index) else ()
     return [entry for entry in entries if find_subject(entry) == manifest]
 

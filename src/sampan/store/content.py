@@ -117,7 +117,10 @@ class BlobWriter:
         return open(f"/proc/self/fd/{self._descriptor}", "rb", buffering=0)  # noqa: PTH123 - unbuffered
 
     def hash_resumed(self, is_stopped: Callable[[], bool]) -> None:
-        """Hash the bytes that an earlier download left. Call this before `write`."""
+        """Hash the bytes that an earlier download left, or stop early if `is_stopped()`.
+
+        Call this before `write`.
+        """
         while self._size < self.resumed_bytes and not is_stopped():
             chunk = os.pread(self._descriptor, _CHUNK_BYTES, self._size)
             self._hash.update(chunk)
@@ -128,6 +131,7 @@ class BlobWriter:
         """Leave the file for a later download to resume; only a PartialWriter can."""
 
     def write(self, data: bytes | bytearray | memoryview, /) -> None:
+        """Append `data`; small writes are buffered. Raises NoSpace if the disk is full."""
         if len(data) < _SMALL_WRITE_BYTES:
             self._buffer += data
             if len(self._buffer) >= _BUFFER_BYTES:
@@ -143,6 +147,7 @@ class BlobWriter:
             self._write(buffered)
 
     def _write(self, data: bytes | bytearray | memoryview) -> None:
+        """Hash and write `data` unbuffered, starting writeback every 8 MiB. Raises NoSpace."""
         rest = memoryview(data)
         self._hash.update(rest)
         self._size += len(rest)
@@ -212,7 +217,10 @@ class PartialWriter(BlobWriter):
         return self._resumed_bytes
 
     def suspend(self) -> None:
-        """Close the file and leave it for a later download, if it is large enough."""
+        """Close the file and leave it for a later download, if it has at least 1 MiB.
+
+        A smaller file stays open, so leaving the context deletes it.
+        """
         if self._is_open and max(self._size, self._resumed_bytes) >= MIN_PARTIAL_BYTES:
             self._close()
 
@@ -254,7 +262,7 @@ class ContentStore:
     def resume(self, expected: Digest, size_bytes: int) -> BlobWriter:
         """Resume a partial download, or start a new blob if another writer has locked it.
 
-        A partial file larger than `size_bytes` is truncated.
+        A partial file larger than `size_bytes` is emptied.
         """
         path = self._partial / get_hex(parse_digest(expected))
         descriptor = lock_partial(path)
@@ -303,10 +311,11 @@ class ContentStore:
         return self._stat(digest).st_size
 
     def committed_ns(self, digest: Digest) -> int:
-        """Return the Unix time at which the blob became visible."""
+        """Return the Unix time at which the blob became visible. Raises BlobNotFound."""
         return self._stat(digest).st_ctime_ns  # rename sets the change time
 
     def _stat(self, digest: Digest) -> os.stat_result:
+        """Return the status of a blob's file. Raises BlobNotFound."""
         try:
             return self.path(digest).stat()
         except FileNotFoundError:
@@ -321,7 +330,7 @@ class ContentStore:
             yield Digest(SHA256_PREFIX + path.name)
 
     def measure_all(self) -> dict[str, int]:
-        """Return the disk space of each blob; each is measured once."""
+        """Return the allocated bytes of each blob, by digest; sizes are cached between calls."""
         cached = self._allocated
         sizes = {}
         for digest in (SHA256_PREFIX + name for name in os.listdir(self._blobs)):  # noqa: PTH208 - thousands
@@ -336,7 +345,10 @@ class ContentStore:
                 path.unlink()
 
     def clean_partial(self) -> None:
-        """Delete abandoned partial downloads that are too old or exceed the total size."""
+        """Delete partial downloads older than a day, and the oldest beyond 10 GiB in total.
+
+        Locked downloads are skipped.
+        """
         partial_files = sorted(self._partial.iterdir(), key=_read_mtime_s, reverse=True)
         total_bytes = 0
         for path in partial_files:
@@ -349,6 +361,7 @@ class ContentStore:
 
 
 def _read_mtime_s(path: Path) -> float:
+    """Return the file's modification time, or 0 if it is missing."""
     try:
         return path.stat().st_mtime
     except FileNotFoundError:

@@ -12,7 +12,8 @@ _STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system'
 def measure_allocated(path: Path, *, below_only: bool = False) -> int:
     """Return the disk space of a file or tree as `du` counts it: blocks, each inode once.
 
-    `below_only` excludes the directory itself, so that an empty directory measures 0.
+    `below_only` excludes the directory itself, so that an empty directory measures 0. A missing
+    path measures 0.
     """
     try:
         root_stat = path.lstat()
@@ -46,7 +47,7 @@ def _walk(path: Path) -> Iterator[tuple[os.stat_result, bool]]:
 def walk_tree(
     root: str | Path, *, is_changing: bool = False
 ) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield each entry's path below `root` and its lstat, starting with "" for `root`.
+    """Yield each entry's path below `root`, as "/a/b", and its lstat, starting with "" for `root`.
 
     If the tree `is_changing`, unreadable entries are skipped. Otherwise they raise OSError.
     """

@@ -87,12 +87,17 @@ class GarbageCollector(StoreUser, kw_only=True):
         return CollectedGarbage(blobs, removed, snapshot_bytes + blob_bytes)
 
     def _exists(self, part: str) -> bool:
+        """Return whether a part exists: a snapshot if it has `LAYER_PREFIX`, else a blob."""
         if part.startswith(LAYER_PREFIX):
             return self.snapshots.exists(part.removeprefix(LAYER_PREFIX))
         return self.content.has(Digest(part))
 
     def _mark(self, parts: Iterable[str]) -> set[str]:
-        """Return a set of referenced parts that includes every referenced member of `parts`."""
+        """Return a set of referenced parts that includes every referenced member of `parts`.
+
+        It also has all active snapshots and the parts of pruned images, but does not consider
+        leases.
+        """
         marked = {*(LAYER_PREFIX + key for key in self.active()), *self.images.uses.count(parts)}
         # Read pruned images last: a prune copies an image there before deleting its row.
         return marked.union(
@@ -165,6 +170,7 @@ class GarbageCollector(StoreUser, kw_only=True):
 
 
 def _remove_files(path: Path) -> None:
+    """Remove a directory tree, ignoring errors."""
     with suppress(OSError):  # the next startup removes what remains
         remove_tree(path)
 

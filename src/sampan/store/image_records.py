@@ -71,6 +71,7 @@ def _decode_layers(column: bytes) -> tuple[Descriptor, ...]:
 
 
 def to_row(image: Image) -> tuple[Any, ...]:
+    """Return the image's values in the order of `COLUMNS`, with descriptors as JSON."""
     return (
         image.id,
         None if image.manifest is None else msgspec.json.encode(image.manifest),

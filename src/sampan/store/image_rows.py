@@ -60,8 +60,9 @@ class ImageRows:
     ) -> Image:
         """Store the config and commit the image. Idempotent; an existing image keeps its times.
 
-        The given layers, manifest and parent replace the stored values. `config` is the raw
-        document, or a locally built spec, which lets the images of one build share memory.
+        The given layers replace the stored ones, as do `manifest` and `parent` unless None;
+        `built_here` is never cleared. `config` is the raw document, or a locally built spec, which
+        lets the images of one build share memory.
         """
         if isinstance(config, bytes):
             spec = image_config.decode(config)
@@ -106,7 +107,7 @@ class ImageRows:
         return self._select("ORDER BY created_ns DESC, id", ())
 
     def get_many(self, image_ids: Collection[str]) -> Images:
-        """Return those of the images that exist, newest first."""
+        """Return those of the images that exist, newest first; grows the config cache to fit."""
         self._max_specs = max(self._max_specs, 2 * len(image_ids))
         clause = "WHERE id IN (SELECT value FROM json_each(?)) ORDER BY created_ns DESC, id"
         return self._select(clause, (json.dumps([*image_ids]),))
@@ -124,7 +125,7 @@ class ImageRows:
         return image_id in self._specs
 
     def list_children(self, image_id: Digest) -> Images:
-        """Return the images that were built directly from this one."""
+        """Return the images that were built directly from this one, oldest first."""
         return self._select("WHERE parent = ? ORDER BY created_ns", (image_id,))
 
     def find_parent(self, image: Image) -> Image | None:
@@ -144,7 +145,10 @@ class ImageRows:
             )
 
     def replace_blobs(self, replacements: Mapping[Digest, Descriptor]) -> None:
-        """Replace layer blobs by their compressed `replacements`, in all images."""
+        """Replace layer blobs by their compressed `replacements`, in all images.
+
+        They are also remembered, so that `add` substitutes them for blobs that are gone.
+        """
         self._replacements.update(replacements)
         with self._database.transaction() as cursor:
             for old in replacements:
@@ -162,9 +166,10 @@ class ImageRows:
         return layer if replacement is None or self._content.has(layer.digest) else replacement
 
     def remove(self, image_id: Digest) -> None:
-        """Delete the image with its tags and digests, and detach its children. Idempotent.
+        """Delete the image with its tags and digests, and detach its children.
 
-        Its blobs and snapshots remain until garbage collection.
+        Idempotent. Root manifests without a name are forgotten too. Blobs and snapshots remain
+        until garbage collection.
         """
         with self._database.transaction() as cursor:
             cursor.execute("UPDATE images SET parent = NULL WHERE parent = ?", (image_id,))
@@ -200,10 +205,12 @@ class ImageRows:
         return results
 
     def _select(self, clause: str, values: Sequence[object]) -> Images:
+        """Return the images that an SQL clause selects, with their configs."""
         rows = self._database.query(f"SELECT {COLUMNS} FROM images {clause}", values)  # noqa: S608 - `clause` is ours
         return [from_row(row, self._read_spec(row[0])) for row in rows]
 
     def _read_spec(self, image_id: Digest) -> ImageSpec:
+        """Return an image's parsed config, from the cache or else read and cached."""
         with self._specs_lock:
             cached = self._specs.get(image_id)
         if cached is not None:
@@ -211,6 +218,7 @@ class ImageRows:
         return self._cache_spec(image_id, image_config.decode(self._content.read(image_id)))
 
     def _cache_spec(self, image_id: Digest, spec: ImageSpec) -> ImageSpec:
+        """Cache a config and return the cached instance; a full cache drops its oldest entry."""
         with self._specs_lock:
             if len(self._specs) >= self._max_specs:
                 del self._specs[next(iter(self._specs))]

@@ -128,6 +128,10 @@ class ImageUses:
             yield
 
     def _read_referrer(self, key: Digest) -> _Referrer:
+        """Read the parts and ownership of the image or root manifest `key`.
+
+        A key that is neither an image nor a referenced root manifest has no parts.
+        """
         with suppress(NoSuchImage):
             image = self._rows.get(key)
             [(is_named, is_result)] = self._database.query(

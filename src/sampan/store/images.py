@@ -68,8 +68,8 @@ class ImageStore(ImageRows):
     ) -> Digest | None:
         """Point a tag at an image; return the previous image's ID if it was different.
 
-        Only `by_user` updates LastTagTime. `top` must be a known root manifest that contains the
-        image. Raises NoSuchImage.
+        A released image becomes owned again. Only `by_user` updates LastTagTime. `top` must be a
+        known root manifest that contains the image. Raises NoSuchImage.
         """
         name = str(reference.with_default_tag())
         with self._database.transaction() as cursor:
@@ -120,7 +120,10 @@ class ImageStore(ImageRows):
         return self.get(host_image_id)
 
     def remove_platform(self, top: Digest, image: Digest) -> None:
-        """Remove one platform's image from `top`, which must have another."""
+        """Remove one platform's image from `top`, which must have another.
+
+        The names of `top` move to the remaining image that best fits this host.
+        """
         with self._publish_lock:
             remaining = [
                 member.image
@@ -160,7 +163,10 @@ class ImageStore(ImageRows):
             cursor.execute(_INSERT_DIGEST, (name, digest, image_id))
 
     def set_top(self, image_id: Digest, top: Digest, repository: str) -> None:
-        """Record that a locally built image was pushed as `top`; ignore a removed image."""
+        """Record that a locally built image was pushed as `top`; ignore a removed image.
+
+        Adds the digest in `repository`, and sets `top` on the image's tags that have none.
+        """
         with self._database.transaction() as cursor:
             cursor.execute(_INSERT_DIGEST, (repository, top, image_id))
             cursor.execute(
@@ -250,6 +256,10 @@ class ImageStore(ImageRows):
         }
 
     def _resolve(self, text: str) -> NamedImage:
+        """Resolve a full ID or manifest digest, else a name, else a unique ID prefix.
+
+        Raises NoSuchImage, also for an ambiguous prefix, and InvalidReference.
+        """
         image_id = _parse_full_id(text)
         if image_id is not None:
             return self._resolve_id(image_id)
@@ -260,7 +270,10 @@ class ImageStore(ImageRows):
         return named_image
 
     def _resolve_id(self, image_id: Digest) -> NamedImage:
-        """Resolve an image id, or a manifest digest, which newer clients show as id."""
+        """Resolve an image id, or a manifest digest, which newer clients show as id.
+
+        Raises NoSuchImage.
+        """
         try:
             return NamedImage(self.get(image_id), self.root_manifests.find_for_image(image_id))
         except NoSuchImage:
@@ -278,6 +291,7 @@ class ImageStore(ImageRows):
         return self._resolve_id(matches[0]) if len(matches) == 1 else None
 
     def _list_ids_with_prefix(self, prefix: str) -> Digests:
+        """Return at most two image IDs with this prefix, enough to detect ambiguity."""
         rows = self._database.query(
             "SELECT id FROM images WHERE id >= ? AND id < ? LIMIT 2", (prefix, prefix + "g")
         )
@@ -291,6 +305,7 @@ def _choose_for_host(images: Images) -> Digest:
 
 
 def _parse_full_id(text: str) -> Digest | None:
+    """Return the digest for 64 hex digits with or without `sha256:`; None for other text."""
     if _FULL_ID.fullmatch(text):
         return Digest(SHA256_PREFIX + text)
     try:

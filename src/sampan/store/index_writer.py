@@ -137,7 +137,10 @@ class IndexWriter(StoreUser, kw_only=True):
         tags: Sequence[Reference],
         repositories: Sequence[str] = (),
     ) -> Image:
-        """Give the index its tags and repositories; return the image for this host."""
+        """Give the index its tags and repositories; return the image for this host.
+
+        With `tags`, the LastTagTime of its images is updated.
+        """
         members = {part.manifest.digest: part.image.id for part in parts}
         return self.images.publish(
             top.digest, members, tags=tags, repositories=repositories, by_user=bool(tags)
@@ -178,6 +181,7 @@ class IndexWriter(StoreUser, kw_only=True):
         return msgspec.structs.replace(manifest, annotations=annotations, platform=UNKNOWN_PLATFORM)
 
     def _write_blob(self, data: bytes, media_type: str, lease: Lease) -> Descriptor:
+        """Lease and store `data`, and return its descriptor."""
         lease.add_content(sha256_of(data))
         digest = self.content.put(data).digest
         return Descriptor(mediaType=media_type, digest=digest, size=len(data))

@@ -102,11 +102,13 @@ class _Pipe:
         return self._aborted
 
     def end(self) -> None:
+        """Mark the end of the data; the reader still gets the queued chunks."""
         with self._changed:
             self._ended = True
             self._changed.notify_all()
 
     def abort(self) -> None:
+        """Make pending and later reads raise Cancelled, even if chunks are queued."""
         with self._changed:
             self._aborted = True
             self._changed.notify_all()
@@ -195,7 +197,10 @@ class LayerIngest:
         self._to_tree.write(chunk)
 
     def try_write(self, chunk: Bytes) -> bool:
-        """Queue the next chunk unless that would block; return whether it was queued."""
+        """Queue the next chunk unless that would block; return whether it was queued.
+
+        Raises the threads' failure.
+        """
         self._raise_if_failed()
         if self._to_blob.is_full or self._to_tree.is_full:
             return False
@@ -267,6 +272,7 @@ class LayerIngest:
             pipe.close()
 
     def _fail(self, error: BaseException) -> None:
+        """Record the error unless one is recorded already, and abort all pipes."""
         if self._failure is None:
             self._failure = error
         self._abort_pipes()
@@ -276,7 +282,10 @@ class LayerIngest:
             pipe.abort()
 
     def _store_blob(self) -> None:
-        """Write the incoming bytes to the content store; commit the blob unless suspended."""
+        """Write the incoming bytes to a blob; unless suspended, lease and commit the blob.
+
+        The commit verifies the digest and size that `finish` was given.
+        """
         with self._writer as writer:
             writer.hash_resumed(lambda: self._to_blob.aborted or self._suspended)
             while chunk := self._to_blob.read(CHUNK):
@@ -289,6 +298,7 @@ class LayerIngest:
             self._info = writer.commit(*self._expected)
 
     def _extract(self) -> None:
+        """Extract the resumed and the incoming bytes into the stage, and set `_unpacked`."""
         # the blob's thread hashes the same bytes if they aren't compressed
         with self._partial_file:
             source = _ResumingReader(self._partial_file, self.resumed_bytes, self._to_tree)

@@ -86,6 +86,10 @@ class Database:
     """The database file, migrated when opened. Transactions of one thread must not nest."""
 
     def __init__(self, path: Path) -> None:
+        """Open or create the file, migrate it, and reserve space for a full disk.
+
+        Raises Unsupported if a newer version wrote it.
+        """
         self._path = path
         self._write_lock = threading.Lock()
         self._read_lock = threading.Lock()
@@ -116,8 +120,8 @@ class Database:
         """Run statements in one transaction, which is durable when the block has ended.
 
         If not `durable`, it survives a process crash, but survives a power failure only after a
-        later durable transaction. An exception rolls it back. Raises NoSpace if the disk is full,
-        and Internal for other SQLite operational errors.
+        later durable transaction. An exception rolls it back. Every 200th commit refills the spare
+        pages. Raises NoSpace if the disk is full, and Internal for other SQLite operational errors.
         """
         with self._write_lock, self._sync_mode(durable):
             cursor = self._connection.cursor()
@@ -182,9 +186,9 @@ class Database:
         return values
 
     def scrub(self) -> bool:
-        """Vacuum the file and truncate its WAL, to erase deleted rows.
+        """Vacuum the file and truncate its WAL, to erase deleted rows, then restore the reserves.
 
-        Returns whether the WAL was truncated.
+        Returns whether the WAL was truncated. A failed vacuum, as on a full disk, is ignored.
         """
         with self._write_lock:
             with suppress(sqlite3.OperationalError):  # without disk space, rely on `secure_delete`

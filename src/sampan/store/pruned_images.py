@@ -69,7 +69,11 @@ class PrunedImages:
         self._documents.put(image, msgspec.json.encode(PrunedImage(*rows)))
 
     def restore(self, pruned: PrunedImage) -> None:
-        """Reinsert the rows, except reassigned names. The caller must lease the parts."""
+        """Reinsert the rows, except reassigned names.
+
+        The caller must lease the parts. Missing parents are cleared, and released images become
+        owned again. The document remains until `release`.
+        """
         with self._database.transaction() as cursor:
             for table in _IMAGE_COLUMN_BY_TABLE:
                 for row in getattr(pruned, table):

@@ -63,4 +63,5 @@ def _unlink_or_push(directory: int, name: str, stack: list[Level]) -> list[Level
 
 
 def _is_directory(directory: int, name: str) -> bool:
+    """Return whether `name` in the open directory is a directory, not following a symlink."""
     return stat.S_ISDIR(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode)

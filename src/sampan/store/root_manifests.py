@@ -65,7 +65,10 @@ class RootManifests:
             return None
 
     def find_descriptor(self, digest: Digest) -> Descriptor | None:
-        """Describe a manifest or index; return None if it is not stored."""
+        """Describe a manifest or index; return None if it is not stored.
+
+        A document without a media type gets the OCI one.
+        """
         document = self.find_document(digest)
         if document is None:
             return None
@@ -177,7 +180,10 @@ class RootManifests:
                     yield blob_digest
 
     def _read_links(self, digest: Digest) -> _Links:
-        """Return the manifests and blobs that the document with this digest refers to, cached."""
+        """Return the manifests and blobs that the document with this digest refers to, cached.
+
+        A missing or unparsable document has no links.
+        """
         links = self._links_cache.get(digest)
         if links is None:
             try:

@@ -123,7 +123,10 @@ class SnapshotRows:
         return self._get_row(key)[3]
 
     def _read_chain(self, key: str) -> list[Row]:
-        """Return the rows of a snapshot and of all below it, uppermost first."""
+        """Return the rows of a snapshot and of all below it, uppermost first.
+
+        Raises SnapshotNotFound if the snapshot or an ancestor is missing.
+        """
         chain: list[Row] = self._database.query(_SELECT_CHAIN_SQL, (key,))
         missing = chain[-1][1] if chain else key
         if missing is not None:

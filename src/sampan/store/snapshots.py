@@ -131,7 +131,10 @@ class Snapshotter(SnapshotRows):
             self._overlay_error = error
 
     def recover(self) -> None:
-        """At startup, delete orphaned directories and recreate lost active snapshots, empty."""
+        """At startup, delete orphaned directories and recreate lost active snapshots, empty.
+
+        Each recreation logs a warning, and its failure is ignored.
+        """
         rows: list[Row] = self._database.query("SELECT * FROM snapshots")
         in_use = {row[3] for row in rows} | {_EMPTY_DIR} | self._stages
         for name in set(os.listdir(self._root)) - in_use:  # noqa: PTH208 - faster for thousands
@@ -177,6 +180,10 @@ class Snapshotter(SnapshotRows):
     def commit_stage(
         self, stage: LayerStage, name: ChainId, parent: ChainId | None, usage: Usage | None = None
     ) -> None:
+        """Turn one stage into the layer `name`, durably; drop the stage if that layer exists.
+
+        Raises SnapshotNotFound for a missing parent.
+        """
         self.commit_stages([StagedLayer(stage, name, parent, usage)])
 
     def commit_stages(self, layers: Sequence[StagedLayer]) -> None:
@@ -203,11 +210,15 @@ class Snapshotter(SnapshotRows):
         self._stages.difference_update(layer.stage.key for layer in layers)
 
     def prepare(self, key: SnapshotKey, parent: ChainId | None) -> None:
-        """Create the writable snapshot `key` on top of the layers `parent`."""
+        """Create the writable snapshot `key` on top of the layers `parent`; see `prepare_all`."""
         self.prepare_all({key: parent})
 
     def prepare_all(self, parents: Mapping[SnapshotKey, ChainId | None]) -> None:
-        """Make active snapshots, all or none. Raises SnapshotExists, SnapshotNotFound."""
+        """Make active snapshots, all or none, without a sync.
+
+        Each root directory gets the owner and mode of its parent's. Raises SnapshotExists,
+        SnapshotNotFound, OverlayUnsupported.
+        """
         parent_dirs = {
             parent: self.get_upper_dir(parent) for parent in {*parents.values()} if parent
         }
@@ -229,7 +240,11 @@ class Snapshotter(SnapshotRows):
         self._stages.difference_update(stage.key for stage in stages.values())
 
     def commit(self, key: SnapshotKey, name: ChainId, usage: Usage | None = None) -> None:
-        """Turn an unmounted active snapshot into a layer; delete it if `name` exists already."""
+        """Turn an unmounted active snapshot into a layer; delete it if `name` exists already.
+
+        Syncs the file system first, and measures the layer unless `usage` is given. Raises
+        SnapshotNotFound.
+        """
         directory = self._get_directory(key)
         with suppress(FileNotFoundError):  # already removed if this is a retry after a crash
             remove_tree(self._root / directory / "work")
@@ -264,7 +279,11 @@ class Snapshotter(SnapshotRows):
         self._delete_directory(row[3])
 
     def unlink(self, keys: Iterable[str]) -> dict[str, Path]:
-        """Delete the rows of childless snapshots; return their renamed directories to delete."""
+        """Delete the rows of childless snapshots; return their renamed directories, by key.
+
+        The caller deletes the directories. Unknown keys and snapshots with children are skipped, so
+        pass children first.
+        """
         directories: dict[str, str] = {}
         with self._database.transaction() as cursor:
             for key in keys:

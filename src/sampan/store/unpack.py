@@ -84,7 +84,10 @@ class Unpacker:
         layers: Sequence[Descriptor],
         staged: MutableMapping[Digest, IngestedLayer],
     ) -> None:
-        """Stage the missing layers in parallel and commit them; drop the stages on failure."""
+        """Stage the missing layers in parallel and commit them; drop the stages on failure.
+
+        A layer in `staged` is taken out of it and used, instead of being extracted.
+        """
         chain = compute_chain_ids(diff_ids)
         # Check again: another thread may have unpacked layers while we waited for the lock.
         first = self._find_first_missing(chain)
@@ -118,7 +121,10 @@ class Unpacker:
     def _stage_layer(
         self, layer: Descriptor, diff_id: Digest, chain_id: ChainId, parent: ChainId | None
     ) -> StagedLayer:
-        """Extract the layer's blob into a new staging directory, and verify its diff id."""
+        """Extract the layer's blob into a new staging directory, and verify its diff id.
+
+        Raises DataLoss for a mismatch. The stage is dropped on any failure.
+        """
         stage = self._snapshotter.create_stage()
         try:
             with self._content.open(layer.digest) as blob:

@@ -113,6 +113,7 @@ def _list_pairs(node: ParsedLine) -> tuple[tuple[str, str], ...]:
 
 
 def _decode_from(node: ParsedLine) -> kinds.Instruction:
+    """Decode `FROM [--platform=P] BASE [AS NAME]`; the stage name is lowercased and validated."""
     flags = InstructionFlags(node, "platform")
     name = ""
     if len(node.words) == 3 and node.words[1].upper() == "AS":
@@ -135,6 +136,7 @@ def _decode_from(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_arg(node: ParsedLine) -> kinds.Instruction:
+    """Decode ARG to (name, default) pairs, with None for a word without `=`; refuse blank names."""
     _require_arguments(node)
     names: list[tuple[str, str | None]] = []
     for word in node.words:
@@ -154,6 +156,7 @@ def _decode_label(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_run(node: ParsedLine) -> kinds.Instruction:
+    """Decode RUN, validating `--mount`, `--network` and `--security`; exec form has no heredocs."""
     flags = InstructionFlags(node, *_RUN_FLAGS)
     network = flags.text("network")
     security = flags.text("security")
@@ -174,6 +177,7 @@ def _decode_run(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_mount(node: ParsedLine, text: str) -> MountFields:
+    """Split a `--mount` value into its fields. Raises BadInstruction if it is invalid."""
     try:
         return read_mount(text)
     except BadMount as error:
@@ -181,6 +185,11 @@ def _decode_mount(node: ParsedLine, text: str) -> MountFields:
 
 
 def _decode_copy(node: ParsedLine) -> kinds.Instruction:
+    """Decode COPY or ADD; the last word is the destination.
+
+    URL credentials are redacted in the instruction's `text`. Raises BadInstruction for fewer than
+    two arguments, a variable in `--from`, or a flag that the keyword does not take.
+    """
     is_add = node.keyword == "ADD"
     extra_flags = ("checksum", "keep-git-dir", "unpack") if is_add else ("from", "parents")
     flags = InstructionFlags(node, *_COPY_FLAGS, *extra_flags)
@@ -236,6 +245,7 @@ def _decode_expose(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_volume(node: ParsedLine) -> kinds.Instruction:
+    """Decode VOLUME. Raises BadInstruction if there is no path or a path is blank."""
     _require_arguments(node)
     if not all(path.strip() for path in node.words):
         _fail(node, "VOLUME specified can not be an empty string")
@@ -255,6 +265,7 @@ def _decode_stop_signal(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_shell(node: ParsedLine) -> kinds.Instruction:
+    """Decode SHELL. Raises BadInstruction unless the arguments are a non-empty JSON list."""
     _require_arguments(node)
     if not node.is_json:
         _fail(node, "SHELL requires the arguments to be in JSON form")
@@ -262,6 +273,10 @@ def _decode_shell(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_onbuild(node: ParsedLine) -> kinds.Instruction:
+    """Decode ONBUILD, keeping the trigger as unparsed text with its heredoc bodies appended.
+
+    Raises BadInstruction if the trigger is missing or is ONBUILD, MAINTAINER or FROM.
+    """
     _require_arguments(node)
     trigger = node.words[0].split(maxsplit=1)[0].upper()
     if trigger == "ONBUILD":
@@ -274,6 +289,11 @@ def _decode_onbuild(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_healthcheck(node: ParsedLine) -> kinds.Instruction:
+    """Decode `HEALTHCHECK NONE` or `HEALTHCHECK [flags] CMD command`.
+
+    With NONE, `command` is None and flag values are ignored. Raises BadInstruction for any other
+    form or an invalid flag.
+    """
     flags = InstructionFlags(
         node, "interval", "timeout", "start-period", "start-interval", "retries"
     )
@@ -300,7 +320,10 @@ def _decode_healthcheck(node: ParsedLine) -> kinds.Instruction:
 
 
 def _parse_duration(node: ParsedLine, flags: InstructionFlags, name: str) -> int:
-    """Parse the duration flag `name` to nanoseconds; return 0 if it is absent."""
+    """Parse the duration flag `name` to nanoseconds; return 0 if it is absent.
+
+    Raises BadInstruction if the value is invalid, or is nonzero and below 1 ms.
+    """
     text = flags.text(name)
     if not text:
         return 0
@@ -315,6 +338,7 @@ def _parse_duration(node: ParsedLine, flags: InstructionFlags, name: str) -> int
 
 
 def _parse_retries(node: ParsedLine, flags: InstructionFlags) -> int:
+    """Return `--retries`, or 0 if absent. Raises BadInstruction unless it is an integer >= 0."""
     text = flags.text("retries")
     if not text:
         return 0

@@ -67,6 +67,7 @@ class WatchedVariables(dict[str, str]):
         self._declared = declared
 
     def __missing__(self, name: str) -> str:
+        """Record the name as missed and return ""."""
         self._record_miss(name)
         return ""
 
@@ -77,7 +78,10 @@ class WatchedVariables(dict[str, str]):
         return self.get(name)
 
     def _record_miss(self, name: str) -> None:
-        """Record an undeclared variable as missed, with a suggestion of a similar name."""
+        """Record an undeclared variable as missed, with a suggestion of a similar name.
+
+        Special parameters such as `$1` and BuildKit's implicit SBOM arguments are not recorded.
+        """
         if not name.isidentifier() or name in self._declared or name in _IMPLICIT_ARGUMENTS:
             return
         if name not in self._missed:
@@ -127,7 +131,7 @@ class _Expansion:
         self._escape = escape
 
     def run(self) -> tuple[str, list[str]]:
-        """Return the expanded text, and the same split into words."""
+        """Return the expanded text, and the same split into words. Raises ExpansionFailed."""
         words = _WordSplitter()
         try:
             text = self._expand_until("", words)
@@ -147,7 +151,11 @@ class _Expansion:
     def _expand_until(
         self, stop: str, words: _WordSplitter | None = None, *, raw_escapes: bool = False
     ) -> str:
-        """Expand up to `stop` (consumed) or, without one, to the end."""
+        """Expand up to `stop` (consumed) or, without one, to the end, and return the text.
+
+        The text is also fed to `words`. `raw_escapes` keeps escape characters. Raises
+        _ExpansionError if `stop` is missing.
+        """
         words = words or _WordSplitter()
         text = ""
         while char := self._peek():
@@ -182,6 +190,7 @@ class _Expansion:
         return escape + following if keep else following
 
     def _read_single_quoted(self) -> str:
+        """Consume '...' and return its literal content. Raises _ExpansionError if unclosed."""
         end = self._word.find("'", self._position + 1)
         if end < 0:
             raise _ExpansionError(
@@ -192,6 +201,11 @@ class _Expansion:
         return text
 
     def _read_double_quoted(self) -> str:
+        """Consume "..." and return its content with variables expanded.
+
+        Only a quote, `$` or the escape character can be escaped. Raises _ExpansionError if
+        unclosed.
+        """
         self._position += 1
         text = ""
         while char := self._peek():
@@ -208,7 +222,10 @@ class _Expansion:
         raise _ExpansionError("unexpected end of statement while looking for matching double-quote")
 
     def _read_variable(self) -> str:
-        """Consume `$name` or `${...}` and return its expanded value."""
+        """Consume `$name` or `${...}` and return its expanded value; a lone `$` is literal.
+
+        Raises _ExpansionError for a bad substitution.
+        """
         self._position += 1
         if self._peek() != "{":
             name = self._read_name()
@@ -228,6 +245,7 @@ class _Expansion:
             return ""
 
     def _read_name(self) -> str:
+        """Consume and return an identifier, a number or a special parameter; "" if none follows."""
         for pattern in (_NAME, _DIGITS):
             match = pattern.match(self._word, self._position)
             if match:
@@ -262,7 +280,11 @@ class _Expansion:
                 raise _ExpansionError("missing ':' in substitution")
 
     def _apply_default(self, operator: str, name: str, value: str | None, condition: str) -> str:
-        """Evaluate `${name-word}`, `+word` or `?word`; `condition` is "unset" or "empty"."""
+        """Evaluate `${name-word}`, `+word` or `?word`, consuming the word and the brace.
+
+        `?` raises _ExpansionError if `value` is None; `condition` ("unset" or "empty") appears in
+        its default message.
+        """
         word = self._expand_until("}")
         if operator == "-":
             return word if value is None else value
@@ -273,7 +295,10 @@ class _Expansion:
         return value
 
     def _trim(self, operator: str, value: str) -> str:
-        """Read a pattern and strip it from the value's start (`#`) or end (`%`)."""
+        """Read a pattern and strip it from the value's start (`#`) or end (`%`).
+
+        The shortest match is removed, or the longest if the operator is doubled.
+        """
         longest = self._peek() == operator
         if longest:
             self._position += 1
@@ -288,7 +313,10 @@ class _Expansion:
         return value
 
     def _replace(self, value: str) -> str:
-        """Read the rest of `${name/pattern/replacement}` and apply it to the value."""
+        """Read the rest of `${name/pattern/replacement}` and apply it to the value.
+
+        `//` replaces every match. An empty pattern leaves the value unchanged.
+        """
         replace_all = self._peek() == "/"
         if replace_all:
             self._position += 1
@@ -323,7 +351,7 @@ _EDIT_DISTANCE_LIMIT = 3  # suggestions must have a smaller edit distance
 
 
 def find_similar(name: str, candidates: Iterable[str]) -> str:
-    """Return the most similar known name; "" if none is similar, or if `name` is known."""
+    """Return the closest candidate within two edits; "" if none is, or if `name` is known."""
     best = ""
     distance = _EDIT_DISTANCE_LIMIT
     for other in candidates:

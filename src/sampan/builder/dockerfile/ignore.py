@@ -39,6 +39,10 @@ class IgnoreRules:
             self._add_rule(pattern)
 
     def _add_rule(self, pattern: str) -> None:
+        """Append a rule for the normalized pattern, without its leading slashes; skip "." and "/".
+
+        Raises BadIgnorePattern for a lone `!` or an invalid glob.
+        """
         is_exception = pattern.startswith("!")
         if is_exception:
             pattern = pattern[1:].strip()
@@ -85,6 +89,7 @@ class IgnoreRules:
 
 
 def _can_match_below(pattern: str, directory: str) -> bool:
+    """Return whether `pattern` may match a path below `directory`; True if in doubt."""
     for part, name in zip(pattern.split("/"), directory.split("/"), strict=False):
         try:
             if "**" in part:

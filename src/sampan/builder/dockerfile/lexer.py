@@ -56,7 +56,11 @@ class LexResult(Struct, frozen=True):
 
 
 def lex(text: str) -> LexResult:
-    """Split a Dockerfile into logical lines and parser directives. Raises DockerfileSyntax."""
+    """Split a Dockerfile into logical lines and parser directives.
+
+    Raises DockerfileSyntax for a line over 65535 bytes, more than `MAX_INSTRUCTIONS` instructions,
+    an invalid directive or an unterminated heredoc.
+    """
     physical = [line.removesuffix("\r") for line in text.removeprefix("\ufeff").split("\n")]
     for number, line in enumerate(physical, 1):
         if (
@@ -77,7 +81,11 @@ def lex(text: str) -> LexResult:
 
 
 def _read_directives(physical: list[str]) -> dict[str, str]:
-    """Parse the parser directives (`# escape=`, ...) in a Dockerfile's first lines."""
+    """Parse the parser directives (`# escape=`, ...) in a Dockerfile's first lines.
+
+    Stops at the first line that is not a known directive. Raises DockerfileSyntax for a repeated
+    directive or an invalid escape character.
+    """
     directives: dict[str, str] = {}
     for number, line in enumerate(physical, 1):
         match = _DIRECTIVE.fullmatch(line.lstrip())
@@ -109,7 +117,11 @@ class _LineReader:
         self.gaps: list[SourceRange] = []
 
     def read_logical_lines(self) -> Iterator[LogicalLine]:
-        """Yield each instruction with its continuation lines joined and heredocs read."""
+        """Yield each instruction with its continuation lines joined and heredocs read.
+
+        Each carries the comment above it. Instructions with empty continuation lines are added to
+        `gaps`.
+        """
         while self._next_index < len(self._physical):
             start = self._next_index
             line = self._physical[start].lstrip()
@@ -136,7 +148,10 @@ class _LineReader:
             self._comment = []
 
     def _join_continuations(self, line: str) -> str:
-        """Return the line with its continuation lines, which are consumed."""
+        """Return the line with its continuation lines, which are consumed.
+
+        Comments and empty lines are skipped; an empty line sets `_has_gap`.
+        """
         text, is_continued = self._strip_continuation(line)
         self._has_gap = False
         while is_continued and self._next_index < len(self._physical):
@@ -159,7 +174,10 @@ class _LineReader:
         return line[: match.start()] + (match["kept"] or ""), True
 
     def _read_heredocs(self, text: str, start: int) -> tuple[Heredoc, ...]:
-        """Consume the heredocs that the instruction `text`, at line index `start`, opens."""
+        """Consume the heredocs that the instruction `text`, at line index `start`, opens.
+
+        Only RUN, COPY and ADD take heredocs, also after ONBUILD.
+        """
         if "<<" not in text or not _TAKES_HEREDOC.match(text):
             return ()
         heredocs = []
@@ -175,6 +193,10 @@ class _LineReader:
         return tuple(heredocs)
 
     def _read_heredoc_body(self, name: str, *, strip_tabs: bool, start: int) -> str:
+        """Consume lines through the terminator `name` and return those before it.
+
+        Raises DockerfileSyntax if the terminator is missing.
+        """
         body: list[str] = []
         while self._next_index < len(self._physical):
             line = self._physical[self._next_index]
@@ -217,7 +239,10 @@ def split_words(text: str, escape: str) -> list[str]:
 
 
 def take_flags(text: str, escape: str) -> tuple[tuple[str, ...], str]:
-    """Split `--a=b --c rest` into its flag words (quotes removed) and the rest."""
+    """Split `--a=b --c rest` into its flag words (quotes removed) and the rest.
+
+    A bare `--` ends the flags and is dropped.
+    """
     flags: list[str] = []
     rest = text.lstrip()
     while rest.startswith("--"):

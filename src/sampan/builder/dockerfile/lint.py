@@ -127,6 +127,7 @@ def lint(
 
 @lru_cache(4)
 def _check_text(file: Dockerfile) -> tuple[LintWarning, ...]:
+    """Return the warnings about lines, FROM instructions and shell-form commands; cached."""
     defaults = list_global_arguments(file, {})
     return (*_check_lines(file), *_check_froms(file, defaults), *_check_shells(file))
 
@@ -242,7 +243,10 @@ def _check_stage_name(
 
 
 def _check_platform(stage: DockerfileStage) -> Iterator[LintWarning]:
-    """Warn if the stage's `FROM --platform` is redundant or a constant."""
+    """Warn if the stage's `FROM --platform` is redundant or a constant.
+
+    A constant is accepted if the stage's name contains one of its components.
+    """
     text = stage.base.platform
     where = stage.base.where
     if text in {"$TARGETPLATFORM", "${TARGETPLATFORM}"}:
@@ -278,6 +282,7 @@ def _check_base(
 
 
 def _is_shell_form(step: kinds.Instruction) -> bool:
+    """Return whether `step` is a non-empty CMD or ENTRYPOINT in shell form."""
     command = step.command if isinstance(step, kinds.Cmd | kinds.Entrypoint) else None
     return command is not None and command.shell_form and bool(command.words)
 
@@ -319,7 +324,10 @@ def _check_workdirs(file: Dockerfile) -> Iterator[LintWarning]:
 
 
 def _check_stage(stage: DockerfileStage, excluded: Excluded | None) -> Iterator[LintWarning]:
-    """Warn of secrets in ARG or ENV, ignored COPY sources and repeated instructions."""
+    """Warn of secrets in ARG or ENV, ignored COPY sources and repeated instructions.
+
+    Every CMD, ENTRYPOINT and HEALTHCHECK but the last of its kind is reported.
+    """
     for step in stage.instructions:
         match step:
             case kinds.Arg():
@@ -335,14 +343,21 @@ def _check_stage(stage: DockerfileStage, excluded: Excluded | None) -> Iterator[
 
 
 def _check_secrets(keyword: str, where: SourceRange, names: list[str]) -> Iterator[LintWarning]:
-    """Warn of each ARG or ENV name that looks like a secret's."""
+    """Warn of each ARG or ENV name that looks like a secret's.
+
+    Names with the word PUBLIC, FILE or VERSION are exempt.
+    """
     for name in names:
         if _SECRET_NAME.search(name) and not _NON_SECRET_NAME.search(name):
             yield make_warning(LintRule.SecretsUsedInArgOrEnv, where, keyword, name)
 
 
 def _check_ignored(step: kinds.CopyInstruction, excluded: Excluded) -> Iterator[LintWarning]:
-    """Warn of each COPY or ADD source that `.dockerignore` excludes."""
+    """Warn of each COPY or ADD source that `.dockerignore` excludes.
+
+    Heredocs, URLs and sources with variables are skipped. "." counts only if everything is
+    excluded.
+    """
     inline = {heredoc.word for heredoc in step.heredocs}
     for source in step.sources:
         path = posixpath.normpath(source).strip("/")

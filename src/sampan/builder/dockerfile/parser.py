@@ -96,7 +96,10 @@ SplitArguments = tuple[list[str], bool]
 
 
 def _find_json_list(arguments: _Arguments) -> list[str] | None:
-    """Return the arguments as a JSON list of strings, or None if they aren't a JSON list."""
+    """Return the arguments as a JSON list of strings, or None if they aren't a JSON list.
+
+    Raises DockerfileSyntax if an item is not a string.
+    """
     if not arguments.rest.startswith("["):
         return None
     try:
@@ -111,7 +114,7 @@ def _find_json_list(arguments: _Arguments) -> list[str] | None:
 
 
 def _keep_whole(arguments: _Arguments) -> SplitArguments:
-    """Return an instruction's argument text as a single word, marked as not JSON."""
+    """Return the argument text as a single word (no word if empty), marked as not JSON."""
     return ([arguments.rest] if arguments.rest else []), False
 
 
@@ -131,7 +134,11 @@ def _split_command(arguments: _Arguments) -> SplitArguments:
 
 
 def _split_pairs(arguments: _Arguments) -> SplitArguments:
-    """Return alternating names and values, with their quotes as written."""
+    """Return alternating names and values, with their quotes as written.
+
+    If the first word has no `=`, the line is the legacy `NAME rest of line`. Raises
+    DockerfileSyntax if that form has no value, or if a later word has no `=`.
+    """
     words = split_words(arguments.rest, arguments.escape)
     if not words:
         return [], False

@@ -157,7 +157,10 @@ class RuleSelection(Struct, frozen=True):
         return not self.skipped & {_ALL, rule.name}
 
     def merge_comment(self, comment: str) -> "RuleSelection":
-        """Return these rule settings extended by a valid `check=` line in `comment`."""
+        """Return this selection extended by the first `check=` line in `comment`.
+
+        An invalid line is ignored, and `is_error` never changes.
+        """
         for line in comment.splitlines():
             if match := _CHECK_COMMENT.match(line):
                 try:

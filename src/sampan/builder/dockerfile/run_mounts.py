@@ -137,7 +137,11 @@ def resolve_mount(raw: MountFields, expand: Expand) -> RunMount:
 
 
 def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
-    """Build a `RUN --mount` from its fields, each given as (key, value, "=" or "")."""
+    """Build a `RUN --mount` from its fields, each given as (key, value, "=" or "").
+
+    The default type is bind. Raises BadMount for an invalid value, or for `required`, `size` or
+    `sharing` on a type that does not take it.
+    """
 
     def text(name: str) -> str:
         return values[name][1] if name in values else ""
@@ -170,7 +174,11 @@ def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
 
 
 def _finalize_mount(mount: RunMount, present_keys: set[str], readonly: bool | None) -> RunMount:
-    """Check the fields against each other, and apply the defaults. Raises BadMount."""
+    """Check the fields against each other, and apply the defaults. Raises BadMount.
+
+    Only cache and tmpfs mounts default to writable. The ID defaults to "default" for ssh and to the
+    target for a cache. Bind, cache and tmpfs mounts require a target.
+    """
     if mount.kind in {MountKind.BIND, MountKind.TMPFS}:
         for name in ("mode", "uid", "gid"):
             if name in present_keys:
@@ -190,7 +198,11 @@ def _finalize_mount(mount: RunMount, present_keys: set[str], readonly: bool | No
 
 
 def _finalize_secret(mount: RunMount) -> RunMount:
-    """Fill in a secret's id, from `source` or the target's name, and its default target."""
+    """Fill in a secret's id, from `source` or the target's name, and its default target.
+
+    The default is /run/secrets/NAME, unless `env` is set. Raises BadMount for `from`, for both
+    source and id, or if source, target and id are all missing.
+    """
     if mount.source_name:
         raise BadMount("secret mount should not have a from")
     if not (mount.source or mount.target or mount.id):
@@ -219,6 +231,7 @@ def _parse_kind(text: str) -> MountKind:
 
 
 def _parse_sharing(text: str, kind: MountKind) -> Sharing:
+    """Parse `sharing=`. Raises BadMount for an unknown mode or a mount that is not a cache."""
     if kind is not MountKind.CACHE:
         raise BadMount(f"invalid cache sharing set for {kind} mount")
     try:
@@ -247,6 +260,7 @@ def _parse_size(text: str) -> int:
 
 
 def _parse_number(name: str, text: str, base: int) -> int:
+    """Parse an unsigned 32-bit number in base 8 or 10. Raises BadMount for anything else."""
     digits = "01234567" if base == 8 else "0123456789"
     if not text or text.strip(digits) or len(text) > 12 or int(text, base) >= 1 << 32:
         raise BadMount(f"invalid value {text} for {name}")

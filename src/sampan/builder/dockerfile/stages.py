@@ -44,7 +44,7 @@ class Dockerfile(Struct, frozen=True, eq=False):
     def resolve_target(self, target: str) -> int:
         """Return the index of the stage `target`, or of the last one for "".
 
-        Raises TargetNotFound.
+        `target` is a case-insensitive name or an index. Raises TargetNotFound.
         """
         if not target:
             return len(self.stages) - 1
@@ -112,7 +112,11 @@ class NoStage(InvalidArgument):
 
 @lru_cache(4)  # most builds are rebuilds
 def parse_dockerfile(text: str) -> Dockerfile:
-    """Parse a Dockerfile's text. Raises DockerfileSyntax, BadInstruction, NoStage."""
+    """Parse a Dockerfile's text; recent results are cached.
+
+    Raises DockerfileSyntax (also for a file without instructions), BadInstruction, and NoStage if
+    FROM is missing or follows an instruction other than ARG.
+    """
     lexed = lex(text)
     if not lexed.lines:
         raise DockerfileSyntax("file with no instructions")
@@ -162,7 +166,11 @@ def parse_trigger(expression: str) -> kinds.Instruction:
 
 
 def parse_changes(changes: list[str]) -> tuple[kinds.Instruction, ...]:
-    """Parse the `--change` lines of commit and import. Raises DockerfileSyntax, BadInstruction."""
+    """Parse the `--change` lines of commit and import.
+
+    Raises DockerfileSyntax, or BadInstruction for an invalid instruction or one that is not in
+    `CHANGE_KEYWORDS`.
+    """
     instructions = []
     for number, change in enumerate(changes, 1):
         for line in lex(change).lines:

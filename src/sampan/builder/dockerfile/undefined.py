@@ -69,7 +69,10 @@ def check_variables(
 def _check_stage(
     stage: DockerfileStage, scope: _Scope, arguments: _ArgumentSources, escape: str
 ) -> Iterator[Violation]:
-    """Yield the violations of one stage, and add its variables to `scope`."""
+    """Yield the violations of one stage, and add its variables to `scope`.
+
+    An instruction that fails to expand is skipped. WORKDIR sets `scope.has_workdir`.
+    """
     for step in stage.instructions:
         missed: dict[str, str] = {}
         try:
@@ -109,7 +112,11 @@ def _declare_args(
     missed: dict[str, str],
     escape: str,
 ) -> None:
-    """Add an ARG's names to `scope`, in order: each default sees the names before it."""
+    """Add an ARG's names to `scope`, in order: each default sees the names before it.
+
+    The value is the build argument, else the default, else the global ARG's value. Undefined
+    variables in defaults are added to `missed`.
+    """
     for name, default in step.names:
         value = arguments.given.get(name)
         if value is None and default is None:

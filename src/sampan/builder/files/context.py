@@ -91,7 +91,7 @@ class ContextTree:
         return self._entries.get(path)
 
     def names(self, path: str) -> list[str]:
-        """Return the names in the directory `path`."""
+        """Return the sorted names in the directory `path`; none if it is not a directory."""
         return self._names.get(path, [])
 
     def digest(self, entry: TarEntry) -> str:
@@ -118,9 +118,9 @@ class ContextTree:
         return ContextTree(self._spool_fd, retained, self._blobs)
 
     def read_text(self, path: str) -> str:
-        """Return a text file of the context, by a name that the client gave.
+        """Return a text file of the context, by a name that the client gave; follows symlinks.
 
-        Raises ContextPathForbidden, ContextFileMissing, NotAFile.
+        Raises ContextPathForbidden, ContextFileMissing, NotAFile, and InvalidArgument above 8 MiB.
         """
         try:
             relative_path = "/".join(split_strict(path))
@@ -143,7 +143,10 @@ class ContextTree:
             return None
 
     def _add_entry(self, path: str, entry: TarEntry) -> None:
-        """Add an entry, and the directories above it that are missing."""
+        """Add or replace an entry, and add the directories above it that are missing.
+
+        Raises BadEntry if its parent is not a directory.
+        """
         if path in self._entries:
             self._entries[path] = entry
             return
@@ -171,7 +174,10 @@ def read_context(source: Readable, scratch: Path) -> ContextTree:
 
 
 def read_directory(directory: Path, scratch: Path) -> ContextTree:
-    """Copy a directory into a new context; the directory may be removed afterwards."""
+    """Copy a directory into a new context, with all files owned by root.
+
+    The directory may be removed afterwards.
+    """
     files = DirectoryTree(directory)
     entries = {}
     blobs = {}
@@ -208,6 +214,7 @@ class _SpoolWriter:
         return self
 
     def __exit__(self, exc_type: object, *_: object) -> None:
+        """Close the spool only after an exception; otherwise the tree owns it."""
         if exc_type is not None:
             os.close(self._descriptor)
 
@@ -233,7 +240,11 @@ class _SpoolWriter:
 def _index_archive(
     reader: TarReader, spool: _SpoolWriter, scratch: Path
 ) -> tuple[dict[str, TarEntry], dict[str, SpooledFile]]:
-    """Spool the files of a tar; return its entries and their spool locations, by path."""
+    """Spool the files of a tar; return its entries and their spool locations, by path.
+
+    Owners become root, hard links share their target's content, and members of unknown type are
+    skipped. Raises InvalidArgument for a missing link target or a path deeper than 255 levels.
+    """
     entries: dict[str, TarEntry] = {}
     blobs: dict[str, SpooledFile] = {}
     for entry in reader:
@@ -259,7 +270,10 @@ def _index_archive(
 def _spool_file(
     reader: TarReader, entry: TarEntry, spool: _SpoolWriter, scratch: Path
 ) -> SpooledFile:
-    """Append a tar member's content to the spool; return its offset and SHA-256."""
+    """Append a tar member's content to the spool; return its offset and SHA-256.
+
+    The holes of a sparse file are stored as zeros.
+    """
     if entry.sparse is None:
         return spool.add(iter(reader.read, b""))
     # A sparse file is expanded into a temporary file first, because its holes have no data in the

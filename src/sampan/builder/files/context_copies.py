@@ -142,12 +142,17 @@ class ContextCopy(Collaborator, kw_only=True):
         await self.store.save(self, selection, copied_files)
 
     def close(self) -> None:
+        """Release this user's hold on the copy; it stays in memory for a minute after the last."""
         self.store.close(self)
 
     def update_selection(
         self, selection: str, copied_files: Mapping[bytes, CopiedFile | None]
     ) -> bool:
-        """Replace the files of a selection, in memory; return whether anything changed."""
+        """Replace the files of a selection, in memory; return whether anything changed.
+
+        A change drops the selection's cached tree, all but the four latest selections, and the
+        files that no selection uses. Files that are None are omitted.
+        """
         file_keys = list(copied_files)
         if self.selections.get(selection) == file_keys:
             return False
@@ -178,7 +183,10 @@ class ContextCopies:
         self._boot_id = _BOOT_ID.read_text().strip()
 
     def remove_stale(self) -> None:
-        """Remove the copies of earlier boots and unreadable ones. Blocks."""
+        """Create the root if missing; remove copies of earlier boots and unreadable ones.
+
+        Blocks.
+        """
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for directory in self._root.iterdir():
             if self._read_index(directory) is None:
@@ -224,7 +232,11 @@ class ContextCopies:
     async def save(
         self, copy: ContextCopy, selection: str, copied_files: Mapping[bytes, CopiedFile | None]
     ) -> None:
-        """Merge a transfer's files into the copy, and save its index if anything changed."""
+        """Merge a transfer's files into the copy, and save its index if anything changed.
+
+        Otherwise only the last-used time is updated. If no other build uses the copy and no file is
+        None, the space of dropped files is freed. Cancellation does not interrupt the write.
+        """
         index = copy.directory / _INDEX_FILE
         if not copy.update_selection(selection, copied_files):
             await self._workers.run(_touch, index)
@@ -317,7 +329,10 @@ class ContextCopies:
             log.warning("the copy of a build context is not kept: %s", error)
 
     def _list(self, in_use: frozenset[str]) -> Sequence[CacheDirectory]:
-        """Describe the copies on disk; `in_use` has the keys of those that builds use."""
+        """Describe the copies on disk; `in_use` has the keys of those that builds use.
+
+        Sizes are allocated bytes. A copy whose files are missing is skipped.
+        """
         copies = []
         for directory in sorted(self._root.iterdir()) if self._root.exists() else ():
             index = self._read_index(directory)

@@ -67,6 +67,7 @@ class DirectoryTree:
 
 
 def _read_xattrs(path: str) -> dict[str, bytes]:
+    """Return the `security.capability` and `user.*` xattrs; {} if they are unsupported."""
     try:
         names = os.listxattr(path, follow_symlinks=False)
         return {

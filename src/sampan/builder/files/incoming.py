@@ -64,11 +64,16 @@ class IncomingContext:
         self._count = 0
 
     def close(self) -> None:
+        """Close the spool, unless it belongs to a cached copy."""
         if self._copy is None:
             os.close(self._spool_fd)
 
     def reuse_cached(self, message: bytes) -> bool:
-        """Reuse the cached file with this announced metadata; return whether it exists."""
+        """Add the cached file with this announced metadata; return whether it was added.
+
+        A reused file takes the next index, as in `announce`. A hard link is reused only if its
+        target was already added.
+        """
         cached = self._cached.get(message)
         if cached is None:
             return False
@@ -83,9 +88,10 @@ class IncomingContext:
         return True
 
     def announce(self, entry: TarEntry, message: bytes = b"") -> int | None:
-        """Add an entry; for a regular file return the index under which its content comes.
+        """Add an entry, owned by root; for a regular file return the index of its content.
 
-        Indexes count all entries from 0. Raises InvalidArgument for names that leave the context.
+        Indexes count all entries from 0. The root and entries of unknown type are ignored. Raises
+        InvalidArgument for a name that leaves the context or is too deep, or a missing link target.
         """
         index = self._count
         self._count += 1
@@ -111,7 +117,11 @@ class IncomingContext:
         return index
 
     def write(self, index: int, chunk: bytes) -> int:
-        """Append to a file's content, and return its size so far. Raises UnknownFile."""
+        """Append to a file's content, and return its size so far.
+
+        Raises UnknownFile, and InvalidArgument if the file exceeds its announced size by more than
+        64 MiB.
+        """
         file = self._incoming.get(index)
         if file is None:
             raise UnknownFile(index)
@@ -125,7 +135,11 @@ class IncomingContext:
         return file.size_bytes
 
     def finish_file(self, index: int) -> None:
-        """Finish a fully received file. Raises UnknownFile."""
+        """Finish a fully received file.
+
+        Raises UnknownFile. A file whose size differs from the announced size gets its actual size,
+        and is not cached.
+        """
         file = self._incoming.pop(index, None)
         if file is None:
             raise UnknownFile(index)

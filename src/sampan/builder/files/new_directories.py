@@ -130,7 +130,10 @@ class _DirectoryFiller(Struct, frozen=True):
         self.extractor.add(target_entry, data)
 
     def _add_file(self, tree: FileTree, entry: TarEntry, target_entry: TarEntry) -> None:
-        """Write a regular file to disk and archive, as a hard link if its inode was seen."""
+        """Write a regular file to disk and archive, as a hard link if its inode was seen.
+
+        The disk write of a small file is deferred to the next batch.
+        """
         path = target_entry.name
         inode = tree.inode(entry)
         first = path if inode is None else self.firsts.setdefault(inode, path)
@@ -153,7 +156,10 @@ class _DirectoryFiller(Struct, frozen=True):
             self._add_other(link)
 
     def _add_other(self, target_entry: TarEntry) -> None:
-        """Create an entry without content on disk, then archive it; refuse whiteouts."""
+        """Create an entry without content on disk, then archive it.
+
+        Raises BadEntry for a 0:0 character device, which would be a whiteout.
+        """
         if target_entry.kind is TarKind.CHARACTER and target_entry.device == _WHITEOUT_DEVICE:
             # In a layer, this device is a whiteout; overlayfs also forbids creating it.
             raise BadEntry("mknod", target_entry.name, "operation not permitted")

@@ -73,7 +73,7 @@ class CopyRules(Struct, frozen=True, kw_only=True):
         return name not in self.downloads if self.unpack is None else self.unpack
 
     def compute_mode(self, entry: TarEntry) -> int:
-        """Return the mode that a copied entry gets, with `--chmod` applied."""
+        """Return the mode that a copied entry gets, with `--chmod` applied except to symlinks."""
         if self.chmod is None or entry.kind is TarKind.SYMLINK:
             return entry.mode
         return self.chmod(entry.mode, entry.kind is TarKind.DIRECTORY)
@@ -127,7 +127,12 @@ def _copy_source(
     *,
     is_only_source: bool,
 ) -> None:
-    """Copy or unpack one COPY or ADD source to its destination below `root`."""
+    """Copy or unpack one COPY or ADD source to its destination below `root`.
+
+    A new destination directory for a directory source gets `--chmod` too, and is left unfilled if
+    `deferred` is given. Raises ManySources if one of several files would become the destination
+    itself.
+    """
     into_directory = rules.destination.endswith("/")
     transform = partial(_adapt_entry, rules=rules, owner=owner)
     if selection.is_merged:
@@ -168,7 +173,10 @@ def _ensure_destination(root: Path, rules: CopyRules, owner: tuple[int, int] | N
 def _make_parents(
     root: Path, directory: Path, rules: CopyRules, owner: tuple[int, int] | None
 ) -> None:
-    """Create `directory` and its missing parents below `root`, with the copy's mode."""
+    """Create `directory` and its missing parents below `root`, with `rules.folder_mode`.
+
+    They belong to `owner`, or else to root.
+    """
     path = "/" + str(directory.relative_to(root))
     make_dirs_beneath(root, path, mode=rules.folder_mode, owner=owner or (0, 0))
 
@@ -182,7 +190,11 @@ def _copy_entries(
     *,
     replaces: bool,
 ) -> None:
-    """Copy the entries of one source to `target`, and keep its hard links."""
+    """Copy the entries of one source to `target`, and keep its hard links.
+
+    With `deferred`, new subdirectories are created empty and added to it. Only with `replaces` may
+    a file replace a directory.
+    """
     base = target.relative_to(root).parts
     first_paths = {} if deferred is None else deferred.first_paths
     skipped: set[str] = set()
@@ -215,7 +227,10 @@ def _is_new_path(root: Path, path: str) -> bool:
 def _adapt_entry(
     entry: TarEntry, path: str, *, rules: CopyRules, owner: tuple[int, int] | None
 ) -> TarEntry:
-    """Return the entry with the path, owner, mode and time that it gets in the image."""
+    """Return the entry with the path, owner, mode and time that it gets in the image.
+
+    The owner is `owner`, else the entry's own with `keep_owner`, else root.
+    """
     uid, gid = owner or ((entry.uid, entry.gid) if rules.keep_owner else (0, 0))
     mtime_ns = entry.mtime_ns if rules.mtime_ns is None else rules.mtime_ns
     return msgspec.structs.replace(
@@ -237,7 +252,7 @@ class _TreeFileReader(TarReader):
 
 
 def _is_archive(selection: SelectedSource) -> bool:
-    """Return whether the file's content is a tar, plain or compressed."""
+    """Return whether the file's content is a tar with a member, plain or compressed."""
     if selection.entry.kind is not TarKind.REGULAR or selection.entry.size_bytes == 0:
         return False
     source = ChunkStreamReader(selection.tree.data(selection.entry))

@@ -74,9 +74,9 @@ class FetchedSources:
         self.local: list[str] = []
 
     async def fetch(self) -> None:
-        """Download and clone all remote sources, once.
+        """Add the heredocs, then download and clone the remote sources in order.
 
-        Raises InvalidArgument, DownloadMismatch, BadChecksum.
+        Call it once. Raises InvalidArgument, DownloadMismatch, BadChecksum.
         """
         request = self._request
         for name, content in request.inline:
@@ -89,7 +89,10 @@ class FetchedSources:
             await self._fetch_one(source)
 
     async def _fetch_one(self, source: str) -> None:
-        """Clone or download a remote source of ADD; list any other source as local."""
+        """Clone or download a remote source of ADD; list any other source as local.
+
+        Fetch errors other than DownloadMismatch are raised as InvalidArgument ("ADD failed").
+        """
         request = self._request
         git = parse_git_url(source) if request.is_add else None
         try:
@@ -108,6 +111,10 @@ class FetchedSources:
             raise InvalidArgument(f"ADD failed: {error.message}") from error
 
     async def _download(self, url: str) -> None:
+        """Download a URL, and add it to `files` with mode 0600 and to `downloads`.
+
+        Raises DownloadMismatch if it does not match the request's checksum.
+        """
         download = await self._downloader.download(url)
         if self._request.checksum:
             digest = await self._workers.run(digest_file, download.path)
@@ -140,5 +147,6 @@ class FetchedSources:
 
 
 def digest_file(path: Path) -> str:
+    """Return the digest of a file's content as `sha256:HEX`."""
     with path.open("rb") as source:
         return f"sha256:{hashlib.file_digest(source, 'sha256').hexdigest()}"

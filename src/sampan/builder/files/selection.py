@@ -199,7 +199,10 @@ def _match_parts(tree: FileTree, directory: str, parts: list[str]) -> Iterator[s
 
 
 def _match_at_any_depth(tree: FileTree, start: str, rest: list[str]) -> Iterator[str]:
-    """Match `rest` in a directory and in all below it, as `**` does; links aren't followed."""
+    """Match `rest` in a directory and in all below it, as `**` does; links aren't followed.
+
+    Each path is yielded once. An empty `rest` matches every entry below the directory.
+    """
     resolved = resolve(tree, start)
     if resolved is None or resolved.entry.kind is not TarKind.DIRECTORY:
         return
@@ -228,7 +231,10 @@ def hash_selection(selected: Sequence[SelectedSource], files: dict[str, str] | N
 
 
 def _hash_source(selected: SelectedSource, files: dict[str, str]) -> str:
-    """Hash one COPY source, and add each of its files' hashes to `files` by path."""
+    """Hash one COPY source, and add each of its files' hashes to `files` by path.
+
+    Returns `file:HASH` or `dir:HASH`. Unfiltered directories of a ContextTree are memoized.
+    """
     tree = selected.tree
     if not selected.is_merged:
         source_hash = files[selected.path] = _hash_entry(tree, selected.name, selected.entry)

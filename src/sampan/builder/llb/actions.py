@@ -43,7 +43,11 @@ class ActionLowering(Collaborator):
         }
 
     def _lower_action(self, index: int) -> Vertex:
-        """Return the vertex of the state after the action at `index`."""
+        """Return the vertex of the state after the action at `index`; memoized.
+
+        The vertex applies the action's whole chain. Its inputs are the base state and the source of
+        each copy.
+        """
         if index in self._vertices:
             return self._vertices[index]
         chain = self._list_chain(index)
@@ -61,7 +65,10 @@ class ActionLowering(Collaborator):
         return vertex
 
     def _list_chain(self, index: int) -> list[FileAction]:
-        """Return an action with the earlier actions that it builds on, in order."""
+        """Return an action with the earlier actions that it builds on, in order.
+
+        Raises BadDefinition if an action builds on itself or on a later action.
+        """
         chain = [self.actions[index]]
         while chain[0].input >= len(self.inputs):
             input_index = chain[0].input - len(self.inputs)
@@ -87,6 +94,7 @@ def _check_order(input_index: int, index: int) -> None:
 
 
 def _describe_actions(chain: Sequence[FileAction]) -> str:
+    """Return a label like "copy SRC DEST, mkdir PATH", without symlink actions; "file" if empty."""
     descriptions = []
     for action in chain:
         if action.copy is not None:

@@ -37,7 +37,11 @@ class TreeDifference:
         self._compare_directory("", layer_only=self._layer is not None)
 
     def write(self, destination: Path) -> None:
-        """Write the changes into the empty directory `destination`, as a layer."""
+        """Write the changes into the empty directory `destination`, as a layer.
+
+        Hard links among the changed files are preserved, and parents get the upper tree's
+        attributes.
+        """
         target = os.fspath(destination)
         links: dict[tuple[int, int], str] = {}
         for path, file_stat in self._changes.items():
@@ -54,7 +58,10 @@ class TreeDifference:
             shutil.copystat(self._upper + directory, target + directory)
 
     def _compare_directory(self, path: str, *, layer_only: bool) -> None:
-        """Compare the entries of `path`; with `layer_only`, only those in the layer."""
+        """Compare the entries of `path`; with `layer_only`, only those in the layer.
+
+        An opaque directory in the layer is compared in full, and clears `is_whole_layer`.
+        """
         layer_path = f"{self._layer}{path}"
         if layer_only and is_opaque(layer_path):
             self.is_whole_layer = layer_only = False
@@ -67,7 +74,10 @@ class TreeDifference:
             self._compare_entry(f"{path}/{name}", layer_only=layer_only)
 
     def _compare_entry(self, path: str, *, layer_only: bool) -> None:
-        """Record the changes at and below `path` between the lower and the upper tree."""
+        """Record the changes at and below `path` between the lower and the upper tree.
+
+        With `layer_only`, an unchanged entry that is not a directory clears `is_whole_layer`.
+        """
         old_stat = _lstat_or_none(self._lower + path)
         new_stat = _lstat_or_none(self._upper + path)
         if new_stat is None:
@@ -86,6 +96,7 @@ class TreeDifference:
     def _has_same_attributes(
         self, path: str, old_stat: os.stat_result, new_stat: os.stat_result
     ) -> bool:
+        """Return whether type, mode, owner and xattrs are equal in both trees."""
         return (old_stat.st_mode, old_stat.st_uid, old_stat.st_gid) == (
             new_stat.st_mode,
             new_stat.st_uid,
@@ -93,7 +104,10 @@ class TreeDifference:
         ) and _read_xattrs(self._lower + path) == _read_xattrs(self._upper + path)
 
     def _is_same(self, path: str, old_stat: os.stat_result, new_stat: os.stat_result) -> bool:
-        """Return whether a file has the same metadata and content in both trees."""
+        """Return whether a file has the same metadata and content in both trees.
+
+        Symlinks are compared by attributes and target, without their times.
+        """
         if (
             not self._has_same_attributes(path, old_stat, new_stat)
             or old_stat.st_rdev != new_stat.st_rdev
@@ -156,13 +170,17 @@ def _list_names(path: str) -> list[str]:
 
 
 def _has_same_time(old_ns: int, new_ns: int) -> bool:
-    """Return whether two times match; only seconds count if one may come from an archive."""
+    """Return whether two times match; only seconds count if either has no fraction.
+
+    Such a time may come from an archive.
+    """
     if old_ns % NANOS and new_ns % NANOS:
         return old_ns == new_ns
     return old_ns // NANOS == new_ns // NANOS
 
 
 def _read_xattrs(path: str) -> dict[str, bytes]:
+    """Return a file's xattrs except overlayfs's own, without following a symlink."""
     names = os.listxattr(path, follow_symlinks=False)
     return {
         name: os.getxattr(path, name, follow_symlinks=False)
@@ -172,6 +190,7 @@ def _read_xattrs(path: str) -> dict[str, bytes]:
 
 
 def _copy_attributes(source: str, target: str) -> None:
+    """Copy owner, mode, times and xattrs to `target`, without following symlinks."""
     file_stat = os.lstat(source)
     os.chown(target, file_stat.st_uid, file_stat.st_gid, follow_symlinks=False)
     shutil.copystat(source, target, follow_symlinks=False)  # mode, times, extended attributes

@@ -96,7 +96,11 @@ class LlbFileOp(Collaborator):
 
 
 def _select(tree: FileTree, copy: CopyAction) -> list[SelectedSource]:
-    """Return the entries that a copy takes, with its patterns. Raises InvalidArgument."""
+    """Return the entries that a copy takes, with its include and exclude patterns.
+
+    Raises InvalidArgument if the source or a required path is missing; `allowEmptyWildcard` lets a
+    wildcard match nothing.
+    """
     if copy.allowWildcard and _WILDCARD.search(copy.src):
         selections = select(tree, copy.src, keyword="copy", from_context=False)
     else:
@@ -112,7 +116,10 @@ def _select(tree: FileTree, copy: CopyAction) -> list[SelectedSource]:
 
 
 def _select_literal(tree: FileTree, path: str) -> SelectedSource:
-    """Return the entry at `path`, without wildcard expansion. Raises InvalidArgument."""
+    """Return the entry at `path`, following symlinks but not expanding wildcards.
+
+    Raises InvalidArgument if it is missing.
+    """
     resolved = resolve(tree, path.strip("/"))
     if resolved is None:
         raise InvalidArgument(f"lstat {path}: no such file or directory")
@@ -121,7 +128,10 @@ def _select_literal(tree: FileTree, path: str) -> SelectedSource:
 
 
 def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None:
-    """Apply one action below `root`; `tree` is the source of a copy. Blocks."""
+    """Apply one action below `root`; `tree` is the source of a copy.
+
+    Blocks. Raises Unsupported for anything but copy, mkfile, mkdir, rm and symlink.
+    """
     if action.copy is not None:
         assert tree is not None
         _copy(root, action.copy, tree)
@@ -143,6 +153,11 @@ def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None
 
 
 def _make_file(root: Path, action: MkFileAction) -> None:
+    """Create or overwrite a file with the action's data, owner, time and mode (default 0644).
+
+    Raises MissingDirectory without its parent, and InvalidArgument if the path exists and is not a
+    regular file.
+    """
     target = resolve_beneath(root, action.path)
     if target.exists() and not target.is_file():  # the image may have a device or pipe there
         raise InvalidArgument(f"mkfile {action.path}: exists and is not a regular file")
@@ -154,6 +169,11 @@ def _make_file(root: Path, action: MkFileAction) -> None:
 
 
 def _make_directory(root: Path, action: MkDirAction) -> None:
+    """Create a directory with the action's owner, time and mode (default 0755).
+
+    An existing directory is left unchanged. Raises MissingDirectory if the parent is missing and
+    `makeParents` is not set.
+    """
     target = resolve_beneath(root, action.path)
     if target.is_dir():
         return
@@ -170,7 +190,11 @@ def _make_directory(root: Path, action: MkDirAction) -> None:
 
 
 def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
-    """Apply an LLB copy action, from `tree` into the file system at `root`."""
+    """Apply an LLB copy action, from `tree` into the file system at `root`.
+
+    Without `dirCopyContents`, a source directory itself is copied, as by `cp -r`. Owners are
+    preserved unless the action sets one.
+    """
     selections = _select(tree, copy)
     target = resolve_beneath(root, copy.dest)
     destination = copy.dest or "/"
@@ -216,7 +240,10 @@ def _remove_all(root: Path, removal: RmAction) -> None:
 
 
 def _remove(root: Path, path: str, *, missing_ok: bool) -> None:
-    """Remove a file or tree without following a final symlink; `missing_ok` allows ENOENT."""
+    """Remove a file or tree without following a final symlink.
+
+    Raises InvalidArgument if the path is missing, unless `missing_ok`.
+    """
     target = _resolve_parent(root, path) / Path(path).name
     if not os.path.lexists(target):
         if not missing_ok:
@@ -228,6 +255,10 @@ def _remove(root: Path, path: str, *, missing_ok: bool) -> None:
 
 
 def _resolve_parent(root: Path, path: str) -> Path:
+    """Resolve the parent of `path` within `root`.
+
+    Raises InvalidArgument if `path` has no final name, or ends in "..".
+    """
     name = Path(path).name
     if name in {"", "..", "."}:
         raise InvalidArgument(f"invalid path {path!r}")
@@ -241,6 +272,7 @@ def _set_time(path: Path, time_ns: int) -> None:
 
 
 def _set_owner_and_mode(root: Path, target: Path, mode: int, owner: Owner | None) -> None:
+    """Set the mode, and the owner if one is given; names are looked up in `root`."""
     chown = _format_owner(owner)
     if chown:
         os.chown(target, *resolve_owner(root, chown))
@@ -257,6 +289,7 @@ def _format_owner(owner: Owner | None) -> str:
 
 
 def _format_user(user: User | None) -> str:
+    """Return the user's or group's name, else its numeric ID; "" for None."""
     if user is None:
         return ""
     return user.byName.name if user.byName is not None else str(user.byID)

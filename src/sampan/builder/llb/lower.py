@@ -84,9 +84,9 @@ class LlbLowering(Collaborator, kw_only=True):
     _total_steps: int = 0
 
     def lower(self, definition: Definition) -> Vertex:
-        """Return the vertex of the definition's result, which is a state.
+        """Return the vertex of the definition's result, which is a state; scratch if empty.
 
-        Raises BadDefinition, Unsupported.
+        Raises Unsupported, and BadDefinition for invalid inputs or more than 10,000 operations.
         """
         if not definition.ops:
             return self._make_scratch()
@@ -123,7 +123,7 @@ class LlbLowering(Collaborator, kw_only=True):
         return store_stack(self.tools.workspaces.images, (), 0, self._make_record("scratch"))
 
     def _lower(self, pending: _PendingOp) -> Outputs:
-        """Convert one LLB operation to vertices, by output index."""
+        """Convert one LLB operation to vertices, by output index. Raises Unsupported."""
         op = pending.op
         inputs = pending.inputs
         if op.source is not None:
@@ -151,6 +151,10 @@ class LlbLowering(Collaborator, kw_only=True):
     def _lower_source(
         self, source: SourceOp, platform: Platform | None, description: OpDescription
     ) -> Vertex:
+        """Return a `FROM` vertex for an image, or an unlabeled context vertex for other sources.
+
+        `image.resolvemode=pull` forces a pull. `RESULT_IMAGE_PREFIX` is stripped from the name.
+        """
         if not source.identifier.startswith(_IMAGE_SCHEME):
             return Vertex(
                 ContextSource(self.contexts(source), include_all=True), shows_result=False
@@ -192,6 +196,7 @@ class LlbLowering(Collaborator, kw_only=True):
     def _lower_diff(
         self, op: DiffOp, inputs: Sequence[Vertex], description: OpDescription
     ) -> Vertex:
+        """Return the vertex of a diff; a missing lower or upper input is the empty state."""
         def resolve_input(diff_input: DiffInput | None) -> Vertex:
             if diff_input is None or diff_input.input < 0:
                 return self._make_scratch()
@@ -203,7 +208,10 @@ class LlbLowering(Collaborator, kw_only=True):
         )
 
     def _lower_passthrough(self, indexes: Sequence[int], inputs: Sequence[Vertex]) -> Outputs:
-        """Make outputs that forward the inputs at `indexes` once all inputs are solved."""
+        """Make outputs that forward the inputs at `indexes` once all inputs are solved.
+
+        Raises IndexError for an index out of range.
+        """
         if not all(0 <= index < len(inputs) for index in indexes):
             raise IndexError
         states = tuple(self._as_state(vertex) for vertex in inputs)
@@ -235,6 +243,7 @@ class LlbLowering(Collaborator, kw_only=True):
     def _make_vertex(
         self, op: Operation, inputs: Sequence[Vertex], text: str, description: OpDescription
     ) -> Vertex:
+        """Return a vertex with the next step's label and the description's cache setting."""
         label = self._make_label(text, description)
         use_cache = description.use_cache
         return Vertex(op, tuple(inputs), label, use_cache=use_cache)
@@ -244,7 +253,10 @@ class LlbLowering(Collaborator, kw_only=True):
         return Vertex(ExistingState(), shows_result=False)
 
     def _make_label(self, text: str, description: OpDescription) -> StepStarted:
-        """Advance the step counter and return a label, preferring the client's custom name."""
+        """Advance the step counter and return a label, preferring the client's custom name.
+
+        The custom name's first word replaces the `[N/TOTAL]` prefix, and the rest replaces `text`.
+        """
         self._step_number += 1
         prefix = f"[{self._step_number}/{self._total_steps}]"
         if description.name:
@@ -287,6 +299,7 @@ def _list_inputs(op: LlbOp, outputs_by_digest: dict[str, Outputs]) -> list[Verte
 
 
 def parse_llb_platform(message: PlatformMessage | None) -> Platform | None:
+    """Return the normalized platform, or None if the message or its OS is missing."""
     if message is None or not message.OS:
         return None
     return normalize_platform(

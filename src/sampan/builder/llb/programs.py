@@ -101,7 +101,8 @@ def find_root(mounts: Sequence[ExecMount]) -> ExecMount:
 def plan_program(exec_op: ExecOp, tools: StepTools, used_outputs: frozenset[int]) -> Program:
     """Convert an exec operation; `used_outputs` are the outputs that others use.
 
-    Raises BadDefinition, NotEntitled.
+    PATH gets a default, and secret environment variables become secret mounts. Raises BadDefinition
+    without arguments or a root, and NotEntitled.
     """
     meta = exec_op.meta
     if meta is None or not meta.args:
@@ -180,7 +181,7 @@ def is_insecure(number: int) -> bool:
 
 
 def get_network_name(number: int) -> str:
-    """Return the name of a network mode: "host", "none", or "" for the build's own."""
+    """Return "host" for mode 1, "none" for 2, and otherwise "" for the build's own network."""
     return _NETWORK_MODES[number] if 0 <= number < len(_NETWORK_MODES) else ""
 
 
@@ -190,7 +191,11 @@ def resolve_target(mount: ExecMount, cwd: str = "/") -> str:
 
 
 def plan_mount(mount: ExecMount, cwd: str, used_outputs: frozenset[int]) -> PlannedMount:
-    """Convert a mount; inputs are numbered from 1, after the root. Raises BadDefinition."""
+    """Convert a mount; inputs are numbered from 1, after the root.
+
+    Only a writable bind mount in `used_outputs` gets an output. Raises BadDefinition for an unknown
+    type or missing options.
+    """
     source = mount.input + 1 if mount.input >= 0 else 0
     target = resolve_target(mount, cwd)
     selector = mount.selector

@@ -30,7 +30,10 @@ _LOWERERS: dict[type[kinds.Instruction], Callable[[Lowering, Any], None]] = {
 def lower(
     lowering: Lowering, instruction: kinds.Instruction, resolve_source: SourceResolver
 ) -> None:
-    """Add the instruction's vertex. Raises InvalidArgument if its expanded words are wrong."""
+    """Add the instruction's vertex to the stage.
+
+    Raises InvalidArgument if its expanded words are invalid, or for FROM.
+    """
     if isinstance(instruction, kinds.CopyInstruction):
         files.lower_copy(lowering, instruction, resolve_source(instruction.from_stage))
         return

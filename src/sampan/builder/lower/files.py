@@ -11,7 +11,10 @@ from sampan.lib.web.url_secrets import redact_credentials
 
 
 def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: Vertex) -> None:
-    """Add the vertex of a COPY or ADD; `source` is the context, or the vertex that --from names."""
+    """Add the vertex of a COPY or ADD; `source` is the context, or the vertex that --from names.
+
+    Expands variables, and resolves the destination against WORKDIR. Raises InvalidChmod.
+    """
     inline_names = {heredoc.word for heredoc in instruction.heredocs}
     destination = resolve_destination(
         lowering.expand(instruction.destination), lowering.config.WorkingDir

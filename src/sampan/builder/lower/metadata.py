@@ -33,7 +33,10 @@ def lower_arg(lowering: Lowering, instruction: kinds.Arg) -> None:
 
 
 def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
-    """Add the vertex of an ENV; all its values see the variables from before the line."""
+    """Add the vertex of an ENV; all its values see the variables from before the line.
+
+    Each name overrides an earlier ARG of the same name.
+    """
     variables = parse_environment(lowering.config)
     pairs = [(lowering.expand(name), lowering.expand(value)) for name, value in instruction.pairs]
     variables.update(pairs)
@@ -67,7 +70,10 @@ def lower_expose(lowering: Lowering, instruction: kinds.Expose) -> None:
 
 
 def parse_ports(text: str) -> list[str]:
-    """Expand `80`, `53/udp` or `1000-1002` to ports with protocols; a host part is dropped."""
+    """Expand `80`, `53/udp` or `1000-1002` to ports with protocols; a host part is dropped.
+
+    The default protocol is tcp. Raises InvalidProtocol, InvalidExposedPort.
+    """
     match = _PORT.fullmatch(text)
     assert match is not None
     proto = (match["proto"] or "tcp").lower()
@@ -81,7 +87,10 @@ def parse_ports(text: str) -> list[str]:
 
 
 def lower_volume(lowering: Lowering, instruction: kinds.VolumeInstruction) -> None:
-    """Add a VOLUME step to the stage, adding its paths to the image config."""
+    """Add a VOLUME step to the stage, adding its paths to the image config.
+
+    Raises InvalidArgument if a path is blank after expansion.
+    """
     paths = [lowering.expand(path).strip() for path in instruction.paths]
     if not all(paths):
         raise InvalidArgument("VOLUME specified can not be an empty string")
@@ -97,7 +106,7 @@ def lower_user(lowering: Lowering, instruction: kinds.UserInstruction) -> None:
 
 
 def lower_stop_signal(lowering: Lowering, instruction: kinds.StopSignal) -> None:
-    """Add a STOPSIGNAL step to the stage, setting the signal in the image config."""
+    """Add a STOPSIGNAL step to the stage, validating the signal and setting it in the config."""
     signal = lowering.expand(instruction.signal)
     parse_signal(signal)
     lowering.add_config_step(f"STOPSIGNAL {signal}", StopSignal=signal)

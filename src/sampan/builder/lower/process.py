@@ -28,7 +28,11 @@ _SCRIPT_DIR = "/dev/pipes"  # the same path as in BuildKit
 def lower_run(
     lowering: Lowering, instruction: kinds.RunInstruction, resolve_source: SourceResolver
 ) -> None:
-    """Add a RUN step to the stage; `resolve_source` finds the sources of its mounts."""
+    """Add a RUN step to the stage; `resolve_source` finds the sources of its mounts.
+
+    The history entry begins with the build arguments, as `|N name=value ...`. Raises NotEntitled,
+    Unsupported, and InvalidArgument for an invalid mount or no command.
+    """
     insecure = _check_entitlements(lowering, instruction)
     mounts, sources = _plan_mounts(lowering, instruction, resolve_source)
     argv = _make_argv(lowering, instruction)
@@ -62,7 +66,8 @@ def lower_run(
 def _check_entitlements(lowering: Lowering, instruction: kinds.RunInstruction) -> bool:
     """Check the step's entitlements, and return whether it is privileged.
 
-    Raises NotEntitled, Unsupported.
+    `--network=host` needs none if the whole build uses the host network. Raises NotEntitled;
+    `--device` always fails, with Unsupported if it was granted.
     """
     tools = lowering.tools
     insecure = instruction.security == "insecure"
@@ -78,7 +83,11 @@ def _check_entitlements(lowering: Lowering, instruction: kinds.RunInstruction) -
 def _plan_mounts(
     lowering: Lowering, instruction: kinds.RunInstruction, resolve_source: SourceResolver
 ) -> tuple[tuple[PlannedMount, ...], tuple[Vertex, ...]]:
-    """Return a RUN's mounts and the vertices that they read, which follow the state as inputs."""
+    """Return a RUN's mounts and the vertices that they read, which follow the state as inputs.
+
+    Targets are resolved against WORKDIR; an SSH target defaults to /run/buildkit/ssh_agent.N.
+    Raises BadMount, and InvalidArgument for the target "/".
+    """
     planned: list[PlannedMount] = []
     sources: list[Vertex] = []
     agent_count = 0
@@ -102,7 +111,11 @@ def _plan_mounts(
 
 
 def _make_argv(lowering: Lowering, instruction: kinds.RunInstruction) -> list[str]:
-    """Return a RUN's arguments; a lone here-document is the script, others go to the shell."""
+    """Return a RUN's arguments; `RUN []` falls back to CMD, and raises InvalidArgument without.
+
+    A lone heredoc with `#!` runs as a file in /dev/pipes, and one without is the shell's command.
+    Other heredocs are appended to the command text.
+    """
     if not instruction.heredocs:
         argv = instruction.command.argv(lowering.shell) or lowering.config.Cmd  # `RUN []`
         if not argv:
@@ -146,7 +159,7 @@ def lower_entrypoint(lowering: Lowering, instruction: kinds.Entrypoint) -> None:
 
 
 def _make_stored_argv(lowering: Lowering, command: kinds.ProgramLine) -> list[str] | None:
-    """Return the argv that the image config stores for CMD or ENTRYPOINT, or None."""
+    """Return the argv that the config stores for CMD or ENTRYPOINT; None if it has no words."""
     return command.argv(lowering.shell) if command.words else None
 
 
@@ -157,7 +170,10 @@ def lower_shell(lowering: Lowering, instruction: kinds.Shell) -> None:
 
 
 def lower_healthcheck(lowering: Lowering, instruction: kinds.HealthCheck) -> None:
-    """Add a HEALTHCHECK step to the stage, setting the check in the image config."""
+    """Add a HEALTHCHECK step to the stage, setting the check in the image config.
+
+    The step emits a notice if it overrides a check other than NONE.
+    """
     previous = lowering.config.Healthcheck
     notice = ""
     if previous is not None and previous.Test and previous.Test[0] != "NONE":

@@ -34,7 +34,10 @@ _BUILDER_ARGUMENTS = frozenset(
 
 
 def list_platform_arguments(target: Platform, build: Platform, stage: str) -> dict[str, str]:
-    """Return the predefined arguments, such as TARGETARCH and BUILDOS."""
+    """Return the predefined arguments, such as TARGETARCH and BUILDOS.
+
+    TARGETSTAGE is `stage`, or "default" if that is empty.
+    """
     arguments = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("TARGET", target), ("BUILD", build)):
         arguments[f"{prefix}PLATFORM"] = str(platform)
@@ -98,7 +101,10 @@ class StageScope(Struct):
 def list_unused_arguments(
     dockerfile: Dockerfile, build_args: Mapping[str, str | None]
 ) -> list[str]:
-    """Return the client's build arguments that no ARG of the file declares."""
+    """Return the client's build arguments that no ARG of the file declares, sorted.
+
+    Proxy variables and arguments to the builder itself are never listed.
+    """
     declared = {name for arg in dockerfile.global_args for name, _ in arg.names}
     for stage in dockerfile.stages:
         for instruction in stage.instructions:

@@ -30,6 +30,7 @@ class Lowering:
     """Turns one stage's instructions into a chain of vertices; `last` is its end so far."""
 
     def __init__(self, base: Vertex, spec: ImageSpec, scope: StageScope, tools: StepTools) -> None:
+        """Start from the base's config, with a default PATH and without its ONBUILD triggers."""
         self.last = base
         self.chain: list[Vertex] = []
         variables = parse_environment(spec.config)
@@ -53,7 +54,7 @@ class Lowering:
         return tuple(self.config.Shell or DEFAULT_SHELL)
 
     def variables(self) -> dict[str, str]:
-        """Return the variables that an instruction sees: build arguments and ENV."""
+        """Return the variables that an instruction sees: ENV, overlaid with the ARG values."""
         return parse_environment(self.config) | self.scope.values
 
     def expand(self, word: str) -> str:

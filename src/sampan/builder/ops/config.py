@@ -38,7 +38,10 @@ class ConfigOp(Collaborator):
         return replace(key, record=self.record)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Commit an image with the new config."""
+        """Commit an image with the new config, creating `workdir` if it is set.
+
+        Emits `notice`, if any, then Running and RunEnded with a made-up container ID.
+        """
         state = require_state(inputs[0])
         layer = None
         tools = self.tools
@@ -59,7 +62,10 @@ class ConfigOp(Collaborator):
 
 
 def _create_workdir(root: Path, path: str, user: str) -> None:
-    """Create the directory `path` below `root`, owned by `user` or, if unknown, root."""
+    """Create the directory `path` below `root`, owned by `user` or, if unknown, root.
+
+    Raises InvalidArgument if a component is not a directory.
+    """
     try:
         owner = resolve_owner(root, user) if user else (0, 0)
     except InvalidArgument:  # an unknown user is an error only when a process runs as that user

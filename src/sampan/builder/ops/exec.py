@@ -93,7 +93,10 @@ class RunOp(Collaborator):
     tools: StepTools
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Compute a RUN step's cache key from its parent, command, settings and mounts."""
+        """Compute a RUN step's cache key from its parent, command, settings and mounts.
+
+        The key carries the step's record only if the step has no mounts or per-step settings.
+        """
         program = self.program
         files: dict[str, str] = {}
         mount_keys = [await self._hash_mount(mount, inputs, files) for mount in program.mounts]
@@ -148,7 +151,8 @@ class RunOp(Collaborator):
     async def execute(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
         """Run the process, and commit and return the root and output mounts by output number.
 
-        Raises RunFailed for an exit code not in `exit_codes`.
+        Emits Running, the output and, on success, RunEnded. Raises RunFailed for an exit code not
+        in `exit_codes`, with the snapshots retained for debugging, if any.
         """
         state = require_state(inputs[0])
         container_id = random_id()
@@ -191,7 +195,10 @@ class RunOp(Collaborator):
     async def _preserve_snapshots(
         self, inputs: Sequence[VertexResult], work: Workspace, ready: ReadyMounts
     ) -> FailedStep | None:
-        """Keep the failed program's snapshots for a debugger, if the build wants them."""
+        """Unmount and retain the failed program's root, written mounts and context files.
+
+        Returns None, retaining nothing, unless the build keeps snapshots for a debugger.
+        """
         keep = self.tools.workspaces.keep
         if keep is None:
             return None
@@ -221,7 +228,7 @@ class RunOp(Collaborator):
                 emit(progress.UserNotice(f"{reason}\n"))
 
     def _write_script(self) -> list[StepMount]:
-        """Write a here-document that is the program, and return its mount. Blocks."""
+        """Write the heredoc script, if any, and return its read-only mount at argv[0]. Blocks."""
         program = self.program
         if not program.script:
             return []
@@ -240,9 +247,9 @@ def _hash_source(tree: FileTree, path: str, files: dict[str, str]) -> str:
 
 
 def make_mount_points(work: Workspace, step_mounts: Sequence[StepMount]) -> None:
-    """Make the missing mount points, outside the step's layer. Blocks.
+    """Make the missing mount points, outside the step's layer.
 
-    Raises InvalidArgument.
+    Blocks. Raises InvalidArgument if an existing path has the wrong file type.
     """
     points = [
         (mount.target, mount.source is None or mount.source.is_dir()) for mount in step_mounts

@@ -63,7 +63,10 @@ class CopyOp:
         self._fetched = FetchedSources(plan.wanted, tools.downloader, tools.workers)
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Fetch and hash the sources, and compute the step's cache key and layer key."""
+        """Fetch and hash the sources, and compute the step's cache key and layer key.
+
+        Also completes the history entry, so it must be called once, before `run` or `apply_layer`.
+        """
         plan = self._plan
         await self._fetched.fetch()
         async with self.tools.workspaces.open_tree(inputs[1]) as tree:
@@ -108,7 +111,11 @@ class CopyOp:
         return await self.tools.commit(state, restacked, self._record)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Copy the sources into a new layer on top of the first input."""
+        """Copy the sources into a new layer on top of the first input.
+
+        Files from the context belong to root, and files from a stage keep their owners, unless
+        `--chown` is set.
+        """
         state = require_state(inputs[0])
         from_context = isinstance(inputs[1], SourceFiles)
         plan = self._plan

@@ -43,7 +43,10 @@ class ImageSource(Uncached, Collaborator):
     is_from_flag: bool = False
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Resolve the image, pulling it if needed, and return it as a state."""
+        """Resolve the image, pulling it if needed, and return it as a state.
+
+        With `is_from_flag`, a failure is raised as BadFrom.
+        """
         try:
             image = await self.images.resolve(
                 self.reference, platform=self.platform, pull=self.pull, emit=emit

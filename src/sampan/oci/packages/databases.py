@@ -13,7 +13,10 @@ _DPKG_SOURCE_PATTERN = re.compile(r"(?P<name>\S+)(?: \((?P<version>[^)]+)\))?")
 
 
 def read_dpkg(text: str, source: str) -> Iterator[Package]:
-    """Yield the installed packages of a dpkg status file; distroless ones have no Status."""
+    """Yield the installed and half-installed packages of a dpkg status file.
+
+    An entry without Status, as in distroless images, counts as installed.
+    """
     for paragraph in re.split(r"\n\s*\n", text):
         fields = _parse_fields(paragraph, ": ")
         state = fields.get("Status", "installed").rpartition(" ")[2]
@@ -43,7 +46,10 @@ def read_apk(text: str, source: str) -> Iterator[Package]:
 
 
 def read_python(text: str, source: str) -> Iterator[Package]:
-    """Yield the package that a Python METADATA or PKG-INFO file at `source` describes."""
+    """Yield the package that a Python METADATA or PKG-INFO file at `source` describes.
+
+    The name is normalized, and the license comes only from `License-Expression`.
+    """
     fields = _parse_fields(text.partition("\n\n")[0], ": ")
     if fields.get("Name"):
         licence = fields.get("License-Expression", "")
@@ -63,7 +69,7 @@ class _PackageJson(msgspec.Struct, frozen=True):
 
 
 def read_npm(text: str, source: str) -> Iterator[Package]:
-    """Yield the package that a package.json at the path `source` describes."""
+    """Yield the package of a package.json; nothing if it is invalid or has no name or version."""
     try:
         package = msgspec.json.decode(text, type=_PackageJson)
     except (msgspec.MsgspecError, RecursionError):
@@ -74,7 +80,7 @@ def read_npm(text: str, source: str) -> Iterator[Package]:
 
 
 def read_maven(text: str, source: str) -> Iterator[Package]:
-    """Yield the package that a pom.properties at the path `source` describes."""
+    """Yield the package that a pom.properties at `source` describes, as `groupId/artifactId`."""
     fields = _parse_fields(text, "=")
     if fields.get("artifactId"):
         name = f"{fields.get('groupId', '')}/{fields['artifactId']}".lstrip("/")
@@ -89,7 +95,10 @@ def read_gem(file_name: str, source: str) -> Iterator[Package]:
 
 
 def _parse_fields(text: str, separator: str) -> dict[str, str]:
-    """Parse lines of `name: value`, ignoring continuation lines."""
+    """Parse lines of `name<separator>value`, ignoring continuation lines and comments.
+
+    The first value of a repeated name wins.
+    """
     fields: dict[str, str] = {}
     for line in text.splitlines():
         name, has_separator, value = line.partition(separator)

@@ -85,9 +85,10 @@ def _adapt_text_reader(
 
 
 def _read_jar(data: bytes, path: str, depth: int = 1) -> Iterator[Package]:
-    """Yield the Maven packages of a Java archive, including nested archives.
+    """Yield the Maven packages of a Java archive, including nested archives, three levels deep.
 
-    Corrupt archives and members are skipped.
+    A nested package's source is `outer!/inner`. Corrupt archives, and corrupt or oversized members,
+    are skipped.
     """
     try:
         archive = zipfile.ZipFile(io.BytesIO(data))

@@ -17,7 +17,10 @@ _SENTINEL_BYTES = 16  # size of the sentinel on each side of the module list
 
 
 def read_go(blocks: Iterable[bytes], source: str) -> Iterator[Package]:
-    """Yield the modules that a Go program, given as blocks of bytes, was built from."""
+    """Yield the modules that a Go program, given as blocks of bytes, was built from.
+
+    The first is `stdlib`, with the toolchain's version. Other files yield nothing.
+    """
     for build_info in _scan_build_info(blocks):
         version, modules = build_info
         if version.startswith("go1"):
@@ -36,7 +39,7 @@ def _read_modules(text: str, source: str) -> Iterator[Package]:
 
 
 def _make_package(row: list[str], source: str) -> Package:
-    """Build a package from one module row of a Go program's build information."""
+    """Build a package from a module row of Go's build information; "(devel)" is no version."""
     version = row[2] if row[2] != "(devel)" else ""
     return Package("golang", row[1], version, source=source)
 

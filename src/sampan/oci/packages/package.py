@@ -22,7 +22,11 @@ class Package(Struct, frozen=True, order=True):
     origin_version: str = ""
 
     def purl(self, distribution: str, release: str) -> str:
-        """Return the package URL; the arguments are ID and VERSION_ID of os-release."""
+        """Return the package URL; the arguments are ID and VERSION_ID of os-release.
+
+        Only deb, apk and rpm get a namespace (default "linux") and a `distro` qualifier. The
+        architecture and an rpm's epoch are qualifiers too.
+        """
         name = quote(self.name, safe="/")
         version = self.version
         qualifiers = {"arch": self.architecture}

@@ -43,7 +43,10 @@ _H_OFFPAGE = 3
 
 
 def read_rpm(data: bytes, source: str) -> Iterator[Package]:
-    """Yield the packages in an rpm database of any format; `source` is the file's path."""
+    """Yield the packages in an rpm database of any format; `source` is the file's path.
+
+    Versions are `[epoch:]version-release`. Entries without a name, and gpg-pubkey, are skipped.
+    """
     if data.startswith(_SQLITE_MAGIC):
         headers = _read_sqlite(data)
     else:
@@ -67,7 +70,7 @@ def read_rpm(data: bytes, source: str) -> Iterator[Package]:
 
 
 def _read_sqlite(data: bytes) -> Iterator[bytes]:
-    """Yield the package headers in an rpm database in SQLite format."""
+    """Yield the package headers in an rpm database in SQLite format; stop at any error."""
     without_wal = data[:18] + b"\x01\x01" + data[20:]  # disable WAL mode, which needs a file
     with closing(sqlite3.connect(":memory:")) as connection, suppress(sqlite3.Error):
         connection.deserialize(without_wal)
@@ -148,7 +151,7 @@ def _join_pages(
 
 
 def _read_header(header: bytes) -> dict[int, str | int]:
-    """Return an rpm header's fields by tag, stopping at the first corrupt entry."""
+    """Return an rpm header's int32 and string fields by tag, up to the first corrupt entry."""
     values: dict[int, str | int] = {}
     with suppress(struct.error):
         count, _size = _HEADER_COUNTS.unpack_from(header)

@@ -23,8 +23,9 @@ def apply_edits(
 ) -> None:
     """Apply CDI edits to `spec` in place. Blocks. Raises Internal for a bad device node.
 
-    The container's own mounts, at `mount_destinations`, take precedence over those of devices. Set
-    `bind_nodes` if the runtime can't create device nodes, as in a user namespace.
+    Their environment variables override the container's. The container's own mounts, at
+    `mount_destinations`, take precedence over those of devices. Set `bind_nodes` if the runtime
+    can't create device nodes, as in a user namespace.
     """
     process = spec["process"]
     linux = spec["linux"]
@@ -48,7 +49,12 @@ def apply_edits(
 
 
 def _add_node(spec: dict[str, Any], node: CdiNode, *, bind_nodes: bool) -> list[CdiMount]:
-    """Add a device node and its cgroup rule; return any bind mount that replaces the node."""
+    """Add a device node and its cgroup rule; return any bind mount that replaces the node.
+
+    An existing device at that path is removed, and the owner defaults to the process's user. FIFOs
+    and permissions "none" get no rule. A mount is returned only with `bind_nodes` and a different
+    host path.
+    """
     linux = spec["linux"]
     user = spec["process"]["user"]
     source = node.host_path or node.path

@@ -148,6 +148,7 @@ def _read_file(path: Path, _revision: tuple[int, ...]) -> CdiFile:
 
 
 def _list_errors(file: CdiFile) -> Iterator[str]:
+    """Yield the problems of a file's version, kind and devices, and a version too old for it."""
     version = file.cdi_version.removeprefix("v")
     if version not in CDI_VERSIONS:
         yield f'invalid version "{file.cdi_version}"'

@@ -22,7 +22,11 @@ class NoDeviceDriver(Internal):
 
 
 def check_device_request(request: DeviceRequest) -> None:
-    """Raise InvalidArgument for a request that no CDI file could satisfy."""
+    """Raise InvalidArgument for a request that no CDI file could satisfy.
+
+    The driver `cdi` takes no count or options. Other requests need a known GPU driver, or no driver
+    and the `gpu` capability, and may not have both Count and DeviceIDs.
+    """
     if request.Driver == "cdi":
         if request.Count:
             raise InvalidArgument(f"unexpected count in CDI device request: {request.Count}")
@@ -58,7 +62,11 @@ def collect_edits(requests: Iterable[DeviceRequest], catalog: CdiCatalog) -> lis
 
 
 def _list_device_names(request: DeviceRequest, catalog: CdiCatalog) -> list[str]:
-    """Return the full names of a request's devices. Raises NoDeviceDriver."""
+    """Return the full names of a request's devices, which need not exist.
+
+    A negative count means `KIND=all`, or else every GPU of the kind; a count N means the indexes 0
+    to N-1. Raises NoDeviceDriver.
+    """
     ids = request.DeviceIDs or []
     if request.Driver == "cdi" or (ids and all("=" in device_id for device_id in ids)):
         return ids
@@ -74,7 +82,11 @@ def _list_device_names(request: DeviceRequest, catalog: CdiCatalog) -> list[str]
 
 
 def _choose_gpu_kind(request: DeviceRequest, catalog: CdiCatalog) -> str:
-    """Return the driver's kind of GPUs, or without a driver the first kind that the host has."""
+    """Return the driver's kind of GPUs, or without a driver the first kind that the host has.
+
+    The order is NVIDIA, AMD, then any `*/gpu`. Raises NoDeviceDriver if the catalog has no such
+    kind.
+    """
     available = sorted({file.kind for file, _ in catalog.devices.values()})
     preferred = [*GPU_KINDS.values(), *(kind for kind in available if kind.endswith("/gpu"))]
     for kind in [GPU_KINDS[request.Driver]] if request.Driver in GPU_KINDS else preferred:

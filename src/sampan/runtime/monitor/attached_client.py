@@ -75,7 +75,11 @@ class AttachedClient:
         self._update_events()
 
     def push(self, data: bytes) -> None:
-        """Queue output for the client, and send as much as possible without blocking."""
+        """Queue output for the client, and send as much as possible without blocking.
+
+        Does nothing after `close`. A stalled client's output goes to the spool file, and a full
+        queue starts the stall timer.
+        """
         if self.closed:
             return
         if self._spool_fd >= 0:
@@ -88,7 +92,7 @@ class AttachedClient:
             self._timer = self._loop.call_later(STALL_TIMEOUT_S, self._check_stall)
 
     def finish(self) -> None:
-        """Close the connection as soon as all queued output is sent."""
+        """Close the connection once all output is sent, or the client is idle for `LINGER_S`."""
         if not self.closed and not self._finishing:
             self._finishing = True
             self._loop.cancel(self._timer)
@@ -96,6 +100,7 @@ class AttachedClient:
             self._flush()
 
     def close(self) -> None:
+        """Close the socket, discard pending input and output, and call `on_change`. Idempotent."""
         if self.closed:
             return
         self.closed = True
@@ -118,6 +123,10 @@ class AttachedClient:
             return
 
     def _on_ready(self, events: int) -> None:
+        """Read stdin and send output as `events` allow; drop the output after a hangup.
+
+        The hangup is ignored while stdin is still being read.
+        """
         if events & READ:
             self._receive()
         if not self.closed and events & WRITE:
@@ -126,6 +135,7 @@ class AttachedClient:
             self._drop_output()
 
     def _receive(self) -> None:
+        """Pass one chunk of stdin to `on_input`; EOF or an error ends the input."""
         try:
             data = self._sock.recv(CHUNK_BYTES)
         except BlockingIOError:
@@ -138,7 +148,10 @@ class AttachedClient:
             self._end_input()
 
     def _drop_output(self) -> None:
-        """Drop the output of a disconnected client, but keep reading the stdin that it sent."""
+        """Drop the output of a disconnected client, but keep reading the stdin that it sent.
+
+        Closes the client if it has no stdin or is finishing. Calls `on_change`.
+        """
         self.streams = frozenset()
         self._queue.clear()
         self._queued_bytes = 0
@@ -166,7 +179,11 @@ class AttachedClient:
             self._loop.change(self._sock.fileno(), events)
 
     def _flush(self) -> None:
-        """Send queued output without blocking; after `finish`, close once all is sent."""
+        """Send queued output without blocking; after `finish`, close once all is sent.
+
+        Does nothing before `start`. A send error drops the output. Calls `on_change` when the
+        client stops holding output back.
+        """
         if not self._started or self.closed:
             return
         was_holding_back = self.holds_back
@@ -185,6 +202,7 @@ class AttachedClient:
             self._on_change(self)
 
     def _send(self) -> None:
+        """Send the queue, then the spool file. Raises BlockingIOError when the socket is full."""
         while self._queue or self._refill():
             sent = self._sock.send(self._queue[0])
             self._last_progress_s = time.monotonic()
@@ -195,7 +213,11 @@ class AttachedClient:
                 self._queue[0] = self._queue[0][sent:]
 
     def _check_stall(self) -> None:
-        """Spool further output to a file if the client has read nothing for `STALL_TIMEOUT_S`."""
+        """Spool further output to a file if the client has read nothing for `STALL_TIMEOUT_S`.
+
+        Applies only while the client holds output back, and checks again later if it is too early.
+        Calls `on_change`; closes the client if the file cannot be created.
+        """
         self._timer = 0
         if not self.holds_back:
             return
@@ -213,7 +235,7 @@ class AttachedClient:
         self._on_change(self)
 
     def _check_linger(self) -> None:
-        """Close the connection if the client has read nothing for `LINGER_S`."""
+        """Close the connection if the client has read nothing for `LINGER_S`; else check later."""
         idle_s = time.monotonic() - self._last_progress_s
         if idle_s < LINGER_S:
             self._timer = self._loop.call_later(LINGER_S - idle_s, self._check_linger)

@@ -59,6 +59,7 @@ class Listener:
             self._sock.close()
 
     def _accept(self, _events: int) -> None:
+        """Accept a client and wait for its first line; pause listening briefly after an error."""
         try:
             fd, _ = self._sock._accept()  # type: ignore[attr-defined]  # noqa: SLF001 - no socket object
         except BlockingIOError:
@@ -72,7 +73,11 @@ class Listener:
         self._loop.watch(fd, READ, lambda _: self._read_first_line(client, received))
 
     def _read_first_line(self, client: _socket.socket, received: bytearray) -> None:
-        """Read more of the client's first JSON line; call `on_connect` once it is complete."""
+        """Read more of the client's first JSON line; call `on_connect` once it is complete.
+
+        Later bytes stay unread. After EOF, an invalid or oversized line, or an error of
+        `on_connect`, closes the client and raises.
+        """
         try:  # peek first: bytes after the first line belong to the connection's next owner
             data = client.recv(CHUNK_BYTES, _socket.MSG_PEEK)
             data = client.recv(data.find(b"\n") + 1 or len(data)) if data else b""
@@ -113,13 +118,16 @@ class ControlChannel:
         loop.watch(sock.fileno(), READ, self._on_ready)
 
     def send(self, message: Request) -> None:
+        """Queue a message as a JSON line, and send what is possible without blocking."""
         self._unsent += plainjson.encode(message).encode() + b"\n"
         self._flush()
 
     def reply(self, request: Request, **response: object) -> None:
+        """Send `response` with the request's number `n`, by default 0."""
         self.send({"n": request.get("n", 0), **response})
 
     def close(self) -> None:
+        """Close the socket and call `on_close`. Idempotent."""
         if self._sock.fileno() >= 0:
             self._loop.forget(self._sock.fileno())
             self._sock.close()
@@ -132,6 +140,7 @@ class ControlChannel:
             self._flush()
 
     def _receive(self) -> None:
+        """Read available bytes and handle each complete line; close on EOF or an error."""
         try:
             data = self._sock.recv(CHUNK_BYTES)
         except BlockingIOError:

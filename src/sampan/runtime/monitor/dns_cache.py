@@ -47,7 +47,11 @@ class MonitorDnsCache:
             self._udp = None
 
     def _read_response(self, client: _socket.socket) -> None:
-        """Cache the client's DNS response, adopt its two descriptors, and close the client."""
+        """Cache the client's DNS response, adopt its two descriptors, and close the client.
+
+        The descriptors replace the previous ones; without both, nothing is cached. Only the newest
+        64 responses are kept.
+        """
         self._loop.forget(client.fileno())
         try:
             space = _socket.CMSG_SPACE(8)

@@ -95,7 +95,10 @@ class Exec:
         )
 
     def _on_started(self, error: str | None) -> None:
-        """Send the client the new process's pid, or the `error`, and start its output."""
+        """Send the client the new process's pid, or the `error`, and start its output.
+
+        Deletes the process spec file, and on success registers the exec with the monitor.
+        """
         os.unlink(self._spec_file)
         if error is None:
             self.pid = self._launcher.pid

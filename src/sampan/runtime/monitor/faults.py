@@ -36,6 +36,10 @@ class Faults:
         self._count = 0
 
     def report(self, error: Exception) -> None:
+        """Send a `fault` event, and write the traceback unless the error is a MonitorNotice.
+
+        Does nothing after `LIMIT` reports.
+        """
         self._count += 1
         if self._count > LIMIT:
             return

@@ -13,7 +13,10 @@ LINE_BYTES = 16384
 
 
 def split_long(text: bytes, limit: int = LINE_BYTES) -> list[bytes]:
-    """Split `text` into lines, and those into chunks of `limit` bytes, at UTF-8 boundaries."""
+    """Split `text` into lines, and those into chunks of `limit` bytes, at UTF-8 boundaries.
+
+    A line's last chunk keeps its newline, which does not count toward the limit.
+    """
     chunks = []
     for line in text.split(b"\n"):
         rest = line

@@ -41,7 +41,10 @@ class Stamp:
 
 
 def encode_lines(text: bytes, tail: str) -> bytes:
-    """Encode whole lines (`text` ends with a newline) as JSON records that end in `tail`."""
+    """Encode whole lines (`text` ends with a newline) as JSON records that end in `tail`.
+
+    Invalid UTF-8 becomes U+FFFD.
+    """
     separator = f'\\n{tail}{{"log":"'
     if len(text.translate(None, _ESCAPED_BYTES)) == len(text) and _is_utf8(text):
         body = text[:-1].replace(b"\n", separator.encode())
@@ -121,6 +124,7 @@ class LogFile:
                 self._append(encode_record(text, self._format_tail(stream)))
 
     def close(self) -> None:
+        """Log the unfinished last lines, close the file, and wait briefly for compression."""
         self.flush()
         if self._fd >= 0:
             os.close(self._fd)
@@ -154,7 +158,10 @@ class LogFile:
             self._write_records(data)
 
     def _write_records(self, data: bytes) -> None:
-        """Append encoded records to the file; drop them if it can't be opened or written."""
+        """Append encoded records to the file, opening it if needed; drop them if that fails.
+
+        After a partial write, the file is truncated to its last complete record.
+        """
         if self._fd < 0:
             self._open()
         if self._fd < 0:

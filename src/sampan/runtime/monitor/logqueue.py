@@ -61,12 +61,19 @@ class QueueWriter:
         self._timer = 0
 
     def write(self, stream: str, data: bytes) -> None:
+        """Write output to the cache, if any, and queue its complete lines.
+
+        Cache errors are only reported. A full queue sets `holds_back`, or drops the lines.
+        """
         if self._cache is not None:
             self._loop.guard(self._cache.write, stream, data)
         self._append(stream, self._splitters[stream].feed(data))
 
     def close(self) -> None:
-        """Queue the last lines of streams that ended without a newline, and unlock the queue."""
+        """Queue the last lines of streams that ended without a newline, and unlock the queue.
+
+        Also closes the cache and wakes the sender.
+        """
         if self._cache is not None:
             self._loop.guard(self._cache.close)
         for stream, splitter in self._splitters.items():
@@ -78,7 +85,10 @@ class QueueWriter:
         os.close(self._wake_fd)
 
     def _append(self, stream: str, chunks: list[bytes]) -> None:
-        """Queue the chunks and wake the sender; may drop them if the queue or disk is full."""
+        """Queue the chunks and wake the sender; may drop them if the queue or disk is full.
+
+        A new segment begins with the settings. A write error is reported, and ends the segment.
+        """
         prefix = f"{stream} {time.time_ns()}".encode()
         rows = []
         for chunk in chunks:
@@ -104,7 +114,12 @@ class QueueWriter:
         self._wake_sender()
 
     def _advance_segment(self) -> bool:
-        """Close the full segment, or apply backpressure. Return False to drop the lines."""
+        """Close the full segment, or apply backpressure.
+
+        Return False to drop the lines. If the queue is full, non-blocking mode starts dropping.
+        Blocking mode sets `holds_back` and keeps writing to this segment, unless it is dropping
+        already.
+        """
         if not self._is_full():
             self._close_segment()
             self._is_dropping = False
@@ -116,13 +131,14 @@ class QueueWriter:
         return not self._is_dropping
 
     def _is_full(self) -> bool:
+        """Return whether the maximum number of segments still exists."""
         return os.path.exists(f"{self._directory}/{self._segment_number + 1 - self._max_segments}")
 
     def _poll_for_space(self, position: bytes, progress_at: float) -> None:
-        """Release backpressure once the queue has space, or the sender has stalled.
+        """Release backpressure and call `on_room` once the queue has space or the sender stalls.
 
-        The sender has stalled if it remains at `position` for `STALL_S`; new lines are then
-        dropped.
+        Until then, checks again every `POLL_S`. The sender has stalled if it remains at `position`
+        for `STALL_S`; new lines are then dropped.
         """
         if (current := self._read_position()) != position:
             position = current
@@ -157,6 +173,7 @@ class QueueWriter:
         self._size = 0
 
     def _wake_sender(self) -> None:
+        """Write the queue's name to the wake FIFO; do nothing if the FIFO is full."""
         try:
             os.write(self._wake_fd, os.path.basename(self._directory).encode() + b"\n")
         except BlockingIOError:  # no sender is reading; the next one scans all queues

@@ -50,7 +50,7 @@ class Loop:
         self._events[fd] = events
 
     def change(self, fd: int, events: int) -> None:
-        """Set the poll events that a watched descriptor waits for."""
+        """Set the poll events that a watched descriptor waits for; ignore an unwatched one."""
         if self._events.get(fd, events) != events:
             self._events[fd] = events
             if fd not in self._suspended:
@@ -91,6 +91,7 @@ class Loop:
         self._timers.pop(timer, None)
 
     def run(self) -> None:
+        """Dispatch events and timers while `running`; suspend a descriptor whose handler raises."""
         while self.running:
             ready = self._poll.poll(self._compute_timeout_ms())
             self._forgotten.clear()
@@ -129,6 +130,7 @@ class Children:
     """The reaper of child processes. A status is the exit code, or 128 + n for signal n."""
 
     def __init__(self, loop: Loop) -> None:
+        """Install the process's SIGCHLD handler and wakeup descriptor, and watch it in `loop`."""
         self._callbacks: dict[int, Callable[[int], None]] = {}
         self._unclaimed_statuses: dict[int, int] = {}
         self._launching = 0
@@ -157,6 +159,10 @@ class Children:
             self._callbacks[pid] = callback
 
     def _reap(self, _events: int) -> None:
+        """Reap all exited children, and call their callbacks with their statuses.
+
+        The status of an unexpected child is kept for `expect` only during a launch.
+        """
         try:
             os.read(self._wakeup_fd, 4096)
         except BlockingIOError:

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
 
 class ContainerMonitor:
     def __init__(self, task: dict[str, object], control_fd: int, runtime_fd: int) -> None:
+        """Open the log, streams and listening socket, and send `ready` on `control_fd`."""
         self.loop = Loop()
         self.loop.report = Faults(self._broadcast).report
         self.children = Children(self.loop)
@@ -107,13 +108,18 @@ class ContainerMonitor:
         )
 
     def _on_control_closed(self, control: ControlChannel) -> None:
+        """Forget the connection, resume the container if it held a pause, and quit if done."""
         self._controls.remove(control)
         if control is self._pause_owner:
             self._thaw()
         self._quit_if_done()
 
     def _on_client(self, sock: _socket.socket, request: Request) -> None:
-        """Serve a new connection by its first request: control, attach, exec or answer."""
+        """Serve a new connection by its first request: control, attach, exec or answer.
+
+        Closes it for any other request, and for `answer` unless the container is launching or
+        running.
+        """
         match request.get("op"):
             case "control":
                 self._add_control(sock)
@@ -136,6 +142,11 @@ class ContainerMonitor:
             control.send(event)
 
     def _handle_request(self, control: ControlChannel, request: Request) -> None:
+        """Serve launch, state, kill, resize, pause or resume; reply with an error to others.
+
+        `state` is answered only after a launch in progress. A pause with `held` lasts only while
+        its connection is open.
+        """
         match request.get("op"):
             case "launch":
                 self._launch(control, request)
@@ -185,7 +196,7 @@ class ContainerMonitor:
             control.reply(request, ok={})
 
     def _describe_state(self) -> dict[str, object]:
-        """Return the container's state, pid, start time and exit, for the daemon."""
+        """Return `state`, `pid`, `started_ns` and `exit` (the record or None), for the daemon."""
         return {
             "state": self._state,
             "pid": self._pid,
@@ -194,7 +205,10 @@ class ContainerMonitor:
         }
 
     def _kill(self, control: ControlChannel, request: Request) -> None:
-        """Signal the init process or the requested exec, and reply with the result."""
+        """Signal the init process or the requested exec, and reply with the result.
+
+        The error is "process not running" if the process is unknown, not started or has exited.
+        """
         signal_number = int(str(request["signal"]))
         exec_id = request.get("exec")
         execution = self._execs.get(str(exec_id)) if exec_id else None
@@ -210,6 +224,7 @@ class ContainerMonitor:
             control.reply(request, ok={})
 
     def _resize(self, request: Request) -> None:
+        """Resize the terminal of the container or the requested exec; ignore an unknown exec."""
         exec_id = request.get("exec")
         execution = self._execs.get(str(exec_id)) if exec_id else None
         stdio = execution.stdio if execution else self.stdio
@@ -219,6 +234,10 @@ class ContainerMonitor:
     # -- the container's own process
 
     def _launch(self, control: ControlChannel, request: Request) -> None:
+        """Start launching the container; reply with an error unless the state is `created`.
+
+        An unexpected exception is reported, and aborts the launch.
+        """
         if self._state != "created":
             control.reply(request, error=f"the task is {self._state}")
             return
@@ -230,7 +249,11 @@ class ContainerMonitor:
             self._abort_launch(control, request, f"{type(error).__name__}: {error}")
 
     def _create_and_start(self, control: ControlChannel, request: Request) -> None:
-        """Create and start the container in the runtime, and reply once it runs."""
+        """Create and start the container in the runtime, and reply once it runs.
+
+        The reply is the state plus `moments_ns`. Also writes running.json, starts the OOM watch,
+        answers waiting state requests, and handles an early exit. A failure aborts the launch.
+        """
         launcher = ProcessLauncher(self.runtime, self.children, self.stdio, "init")
         timestamps_ns = [time.monotonic_ns()]  # before `create`, after it, and after `start`
 
@@ -267,7 +290,11 @@ class ContainerMonitor:
         )
 
     def _abort_launch(self, control: ControlChannel, request: Request, error: str) -> None:
-        """Delete a container whose launch failed, then reply with the error."""
+        """Delete a container whose launch failed, then reply with the error.
+
+        The state becomes `gone`: streams and listener are closed, waiting state requests are
+        answered, and the monitor quits if done.
+        """
         self._state = "failed"
 
         def on_deleted(_code: int, _text: str) -> None:
@@ -287,7 +314,7 @@ class ContainerMonitor:
         self._pending_state_requests = []
 
     def _on_exit(self, code: int) -> None:
-        """Remember the exit code; if the launch isn't finished yet, it is handled afterwards."""
+        """Record the exit code and time, and start draining, or leave that to a running launch."""
         self._early_exit = (code, time.time_ns())
         if self._state == "running":
             self._start_draining(*self._early_exit)
@@ -311,7 +338,11 @@ class ContainerMonitor:
         self._broadcast({"event": "oom"})
 
     def _finalize_exit(self) -> None:
-        """Close the streams, report and store the exit, and delete the container in the runtime."""
+        """Close the streams, report and store the exit, and delete the container in the runtime.
+
+        Does nothing unless draining. Also stops the OOM watch and the DNS cache. The exit time is
+        reset to now, after the last log line.
+        """
         if self._state != "draining" or self._exit_record is None:
             return
         self._state = "exited"
@@ -328,7 +359,7 @@ class ContainerMonitor:
             self.runtime.capture(["delete", "--force", self.id], self._on_deleted)
 
     def _on_deleted(self, code: int, text: str) -> None:
-        """Report the container as gone once the runtime's `delete` has exited with `code`."""
+        """Close the listener, broadcast `gone`, and quit if done; `text` is the error if `code`."""
         self._state = "gone"
         self._listener.close()
         self._broadcast({"event": "gone", "error": text if code else ""})
@@ -337,6 +368,10 @@ class ContainerMonitor:
     # -- execs
 
     def _start_exec(self, sock: _socket.socket, request: Request) -> None:
+        """Start an exec on this connection, or send an error line and close the connection.
+
+        It fails if the container is not running, or on an OSError.
+        """
         exec_id = str(request["id"])
         if self._state != "running" or self._early_exit:
             send_line(sock, {"error": "container is not running"})
@@ -352,6 +387,7 @@ class ContainerMonitor:
         self._execs[name] = process
 
     def on_exec_end(self, name: str, code: int) -> None:
+        """Forget the exec, and broadcast `exec-exit` with its code."""
         del self._execs[name]
         self._broadcast({"event": "exec-exit", "id": name, "code": code})
 
@@ -374,9 +410,10 @@ class ContainerMonitor:
 
 
 def main(state_dir: str, control_fd: int, runtime_fd: int = -1) -> None:
-    """Run a monitor in the state directory until its work is done.
+    """Run a monitor in the state directory until its work is done, then remove its socket.
 
-    Changes the working directory, and ignores SIGHUP, SIGINT and SIGTERM.
+    Changes the working directory, and ignores SIGHUP, SIGINT and SIGTERM. A missing file ends it
+    silently; other errors are written to monitor.err and raised.
     """
     os.chdir(state_dir)
     for signal_number in (_signal.SIGHUP, _signal.SIGINT, _signal.SIGTERM):

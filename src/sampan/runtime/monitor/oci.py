@@ -64,6 +64,7 @@ class ConsoleSocket:
         return -1
 
     def close(self) -> None:
+        """Close the listener and remove its socket file."""
         self._listener.close()
         try:
             os.unlink(self._name)
@@ -102,9 +103,10 @@ class Runtime:
     ) -> None:
         """Spawn the runtime with `fds` as 0, 1, 2, and pass its exit code to `on_exit`.
 
-        The code is 125 if the runtime cannot be spawned. `realtime` gives the runtime, but not its
-        children, real-time priority: crun sets an exec's terminal size while the program starts,
-        and must win that race.
+        If the sealed copy cannot be spawned, the runtime's file is used from then on. If that fails
+        too, the error is written to `fds[2]` and the code is 125. `realtime` gives the runtime, but
+        not its children, real-time priority: crun sets an exec's terminal size while the program
+        starts, and must win that race.
         """
         actions = [(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)]
         if realtime:  # raise our own priority too, or the call may finish before we run again
@@ -134,7 +136,10 @@ class Runtime:
         self._children.expect(pid, on_exit)
 
     def capture(self, arguments: list[str], on_exit: Callable[[int, str], None]) -> None:
-        """Spawn the runtime without input, and pass its exit code and stderr to `on_exit`."""
+        """Spawn the runtime without input, and pass its exit code and stderr to `on_exit`.
+
+        The text is stripped, and at most 4 KiB. A failure to spawn gives code 125.
+        """
         try:
             null = os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
         except OSError as error:  # too many open files

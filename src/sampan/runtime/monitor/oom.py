@@ -38,6 +38,7 @@ class OomWatch:
 
     @property
     def kills(self) -> int:
+        """The cgroup's current count of OOM kills; 0 if its file cannot be read."""
         try:
             return _count_kills(files.read(self._path))
         except OSError:
@@ -62,6 +63,7 @@ class OomWatch:
             self._on_v2_event()
 
     def _open(self, path: str, flags: int = os.O_RDONLY) -> int:
+        """Open a file and return its descriptor, which `stop` closes."""
         self._fds.append(os.open(path, flags | os.O_CLOEXEC))
         return self._fds[-1]
 
@@ -77,7 +79,10 @@ class OomWatch:
         self._loop.watch(event_fd, READ, self._on_v1_event)
 
     def _on_v1_event(self, _events: int = 0) -> None:
-        """Report an out-of-memory event of cgroup v1, or stop if the group was removed."""
+        """Report a pending out-of-memory event of cgroup v1, or stop if the group was removed.
+
+        Sets `last_oom_ns`, and `is_at_limit` to True.
+        """
         try:
             os.eventfd_read(self._fds[0])
         except BlockingIOError:
@@ -90,7 +95,10 @@ class OomWatch:
             self.stop()
 
     def _on_v2_event(self, _events: int = 0) -> None:
-        """Report new OOM kills in cgroup v2's events file, or stop if the group is gone."""
+        """Report new OOM kills in cgroup v2's events file, or stop if the group is gone.
+
+        Sets `last_oom_ns`, and `is_at_limit` according to whether the `oom` counter is nonzero.
+        """
         try:  # a single read clears the event; systemd may be removing the cgroup
             text = os.pread(self._fds[0], 4096, 0)
         except OSError:  # the group is gone

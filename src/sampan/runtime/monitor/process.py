@@ -64,7 +64,11 @@ class ProcessLauncher:
         )
 
     def _finish(self, code: int) -> str | None:
-        """Connect the started process's streams and return None, or return the runtime's error."""
+        """Set `pid`, connect the started process's streams and return None, or return an error.
+
+        On failure, the streams are closed, and the error is the runtime's stderr, else its terminal
+        output, else its exit status.
+        """
         master = -1
         if self._console is not None:
             master = self._console.receive()

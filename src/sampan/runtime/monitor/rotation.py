@@ -53,6 +53,7 @@ class LogRotator:
         """Rotate the files and delete the oldest; the caller opens a new log file.
 
         Hard-links the current file for followers first, and starts compression if it is enabled.
+        With `max_files` below 2, the log is only deleted.
         """
         hand_over(self._path)
         if self._max_files < 2:
@@ -105,7 +106,7 @@ class LogRotator:
                 return
 
     def _start_compression(self, number: int) -> None:
-        """Start a child process that compresses the rotated log file `number`."""
+        """Fork a child that compresses the rotated log file `number`; do nothing on an error."""
         try:
             source = os.open(f"{self._path}.{number}", os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
@@ -134,7 +135,11 @@ class LogRotator:
             self._expect(child, lambda status: self._on_compressed(child, status))
 
     def _on_compressed(self, child: int, status: int) -> None:
-        """Replace the log file by its compressed copy if the child succeeded; start the next."""
+        """Replace the log file by its compressed copy, and start the next compression.
+
+        If the child failed, only its output is deleted. A child that is not the current one is
+        ignored.
+        """
         if child != self._child_pid:
             return
         number, self._child_pid, self._compressing_number = self._compressing_number, 0, 0
@@ -160,7 +165,10 @@ class LogRotator:
 
 
 def compress_in_child(source: int, target: int) -> NoReturn:
-    """Compress `source` into `target` in a forked child, and exit."""
+    """Gzip `source` into `target` in a forked child, and exit with 0, or 1 on failure.
+
+    Closes all other descriptors and lowers the priority first.
+    """
     status = 1
     try:
         # the container's pipes and the clients' sockets must not stay open because of us
@@ -181,7 +189,10 @@ def compress_in_child(source: int, target: int) -> NoReturn:
 
 
 def hand_over(path: str) -> None:
-    """Hard-link the file at `path` into each follower's directory."""
+    """Hard-link the file at `path` into each follower's directory, ignoring errors.
+
+    Skips followers that lag too far behind, and removes the directories of dead ones.
+    """
     directory, name = os.path.split(path)
     try:
         names = os.listdir(directory or ".")
@@ -222,6 +233,7 @@ def _link_for_follower(path: str, follower_dir: str) -> None:
 
 
 def _try_unlink(path: str) -> None:
+    """Delete the file, ignoring all errors."""
     try:
         os.unlink(path)
     except OSError:

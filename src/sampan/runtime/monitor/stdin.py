@@ -38,9 +38,11 @@ class Stdin:
 
     @property
     def has_capacity(self) -> bool:
+        """True if the buffer is below its limit, or if stdin is closed and discards input."""
         return self._fd < 0 or len(self._buffer) < MAX_BUFFER_BYTES
 
     def write(self, data: bytes) -> None:
+        """Buffer the data and write what is possible; discard it if stdin is closed or closing."""
         if self._fd >= 0 and not self._closing:
             self._buffer += data
             self._flush()
@@ -51,6 +53,7 @@ class Stdin:
         self._flush()
 
     def close(self) -> None:
+        """Close now, discarding buffered input. Idempotent."""
         if self._fd >= 0:
             self._loop.forget(self._fd)
             os.close(self._fd)
@@ -58,6 +61,7 @@ class Stdin:
             self._buffer.clear()
 
     def _on_ready(self, events: int) -> None:
+        """Flush the buffer or handle a hangup, then call `on_change`."""
         if events & WRITE and self._buffer:
             self._flush()
         elif events & ~WRITE:
@@ -73,6 +77,10 @@ class Stdin:
         self._loop.forget(self._fd)
 
     def _flush(self) -> None:
+        """Write the buffer without blocking; poll for the rest, and treat errors as a hangup.
+
+        Once the buffer is empty, closes if `close_after_flush` was called, or else stops polling.
+        """
         if self._fd < 0:
             return
         try:
@@ -92,6 +100,7 @@ class Stdin:
             self._loop.change(self._fd, 0)
 
     def _wait_until_writable(self) -> None:
+        """Poll the descriptor for writing; does not block."""
         if self._terminal:
             self._loop.forget(self._fd)
             self._loop.watch(self._fd, WRITE, self._on_ready)

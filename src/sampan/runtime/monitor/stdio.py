@@ -44,7 +44,7 @@ def _do_nothing() -> None:
 
 
 def read_available(fd: int) -> str:
-    """Return the text that can be read from `fd` without waiting."""
+    """Make `fd` non-blocking, and return up to 64 KiB of its text, stripped; "" on an error."""
     os.set_blocking(fd, False)
     try:
         return os.read(fd, CHUNK_BYTES).decode("utf-8", "replace").strip()
@@ -86,6 +86,10 @@ class Stdio:
         self._make_pipes()
 
     def _make_pipes(self) -> None:
+        """Create the pipes and `child_fds`; stdin is the null device unless `open_stdin`.
+
+        With a terminal, there is only a stderr pipe, for the runtime's errors.
+        """
         null = os.dup(0)  # not /dev/null itself, which the runtime would chown
         if self.terminal:  # only the runtime itself writes here
             self._pipes[STDERR], err_write = os.pipe2(os.O_CLOEXEC)
@@ -116,7 +120,11 @@ class Stdio:
         self._child_fds = ()
 
     def connect(self, master: int) -> None:
-        """Begin to read the started process's output. `master` is the pty, or -1."""
+        """Begin to read the started process's output.
+
+        `master` is the pty, or -1. Closes `child_fds`, applies the saved terminal size, and enables
+        the clients' input.
+        """
         self.close_child_fds()
         if self.terminal:
             os.close(self._pipes.pop(STDERR))
@@ -144,7 +152,11 @@ class Stdio:
     def attach(
         self, sock: _socket.socket, *, streams: frozenset[int], stdin: bool
     ) -> AttachedClient:
-        """Add and return a client, which is sent nothing before its `start`."""
+        """Add and return a client, which is sent nothing before its `start`.
+
+        Its input is read only with `stdin` and `open_stdin`. If the streams are finished, the
+        client closes on `start`.
+        """
         client = AttachedClient(
             self._loop,
             sock,
@@ -162,7 +174,10 @@ class Stdio:
         return client
 
     def resize(self, rows: int, columns: int) -> None:
-        """Set the terminal size; before the start, save it for `connect`."""
+        """Set the terminal size; before the start, save it for `connect`.
+
+        Values are clamped to 0..65535. A size with a zero is not applied.
+        """
         rows = min(max(rows, 0), MAX_TERMINAL_SIZE)
         columns = min(max(columns, 0), MAX_TERMINAL_SIZE)
         self._size = (rows, columns)
@@ -196,6 +211,7 @@ class Stdio:
         self._finish_stdin_and_clients()
 
     def _finish_stdin_and_clients(self) -> None:
+        """Set `finished`, close stdin, and let each client close once its output is sent."""
         self.finished = True
         if self._stdin is not None:
             self._stdin.close()
@@ -206,7 +222,11 @@ class Stdio:
         return lambda _events: self._read(fd)
 
     def _read(self, fd: int) -> bool:
-        """Read once and pass the data on; return False if there was none."""
+        """Read once and pass the data on; return False if there was none.
+
+        EOF or an error closes the source, except that a hung-up terminal is watched for reopening
+        unless the process has exited.
+        """
         try:
             data = os.read(fd, CHUNK_BYTES)
         except BlockingIOError:
@@ -236,7 +256,11 @@ class Stdio:
         )
 
     def _dispatch_output(self, stream: int, data: bytes) -> None:
-        """Pass output to the log and to all clients; a failure of one doesn't affect the others."""
+        """Pass output to the log and the clients that want this stream; update backpressure.
+
+        Clients get frames, unless there is a terminal. A failure of one doesn't affect the others;
+        a failing client is closed.
+        """
         if self._log is not None:
             self._loop.guard(self._log.write, _STREAM_NAMES[stream], data)
         if self.clients:
@@ -273,7 +297,7 @@ class Stdio:
             self.on_change()
 
     def _on_client_changed(self, client: AttachedClient) -> None:
-        """Drop the client if it has closed, and pause or resume the reading of output."""
+        """Drop a closed client and call `on_change`; then pause or resume reading output."""
         if client.closed and client in self.clients:
             self.clients.remove(client)
             self.on_change()

@@ -36,7 +36,11 @@ def _join_cgroups(procs_files: list[str]) -> None:
 
 
 def serve(channel_fd: int) -> None:
-    """Fork a monitor for every message until the daemon closes its end."""
+    """Fork a monitor for every message until the daemon closes its end.
+
+    Each monitor gets its own session and becomes a subreaper. SIGCHLD is ignored, so the kernel
+    reaps them.
+    """
     import _signal  # type: ignore[import-not-found]  # see loop
     import _socket
     import _struct

@@ -74,13 +74,19 @@ def choose_profile(requested: str | None, *, privileged: bool, supported: bool) 
 
 
 def prepare_profile(requested: str | None, *, privileged: bool, supported: bool) -> str:
-    """Return the runtime's profile, "" for none; load docker-default if needed. Blocks."""
+    """Return the runtime's profile, "" for none; load docker-default if needed.
+
+    Blocks. If loading fails, the result is "" unless docker-default was explicitly requested.
+    """
     profile = choose_profile(requested, privileged=privileged, supported=supported)
     return profile if profile != DEFAULT_PROFILE or _ensure_default_loaded() or requested else ""
 
 
 def _ensure_default_loaded() -> bool:
-    """Load docker-default with apparmor_parser(8) if it's missing; return whether it is loaded."""
+    """Load docker-default with apparmor_parser(8) if it's missing; return whether it is loaded.
+
+    A failure, including a missing parser, is logged as a warning.
+    """
     if is_loaded(DEFAULT_PROFILE, _PROFILES_FILE):
         return True
     parser = APPARMOR_PARSER.find()

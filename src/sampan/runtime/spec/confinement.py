@@ -23,6 +23,9 @@ def confine_to_user_namespace(
 ) -> None:
     """Modify `spec` in place to request only what the engine's user namespace permits.
 
+    Drops the device rules and, without cgroups, the cgroup path. Turns the sysctl
+    `kernel.domainname` into `domainname`. Binds the host's proc and sysfs, and omits mqueue, if the
+    container shares a namespace that the engine does not own. Renamed devices become bind mounts.
     Raises InvalidArgument for a user or group that is not mapped there.
     """
     linux = spec["linux"]

@@ -49,7 +49,11 @@ class NoSuchDevice(InvalidArgument):
 
 
 def list_mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]:
-    """Return the nodes that `--device` names, expanding directories. Raises NoSuchDevice."""
+    """Return the nodes that `--device` names, expanding directories.
+
+    The defaults are the host's path and `rwm`. Raises NoSuchDevice if a path is missing or has no
+    device node.
+    """
     devices: list[Device] = []
     for mapping in mappings:
         source = Path(mapping.PathOnHost)
@@ -67,12 +71,15 @@ def list_mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]
 
 
 def list_host_devices() -> tuple[Device, ...]:
-    """Return all device nodes of the host, for privileged containers."""
+    """Return the device nodes in /dev, except `_SKIPPED_DEV_ENTRIES`, for privileged containers."""
     return tuple(_walk_devices(Path("/dev"), "/dev", "rwm"))
 
 
 def _walk_devices(directory: Path, target: str, access: str) -> Iterator[Device]:
-    """Yield the device nodes below the host's directory, as they appear under `target`."""
+    """Yield the device nodes below the host's directory, sorted, as they appear under `target`.
+
+    Skips symlinks, inaccessible directories and the names in `_SKIPPED_DEV_ENTRIES`.
+    """
     if not os.access(directory, os.R_OK | os.X_OK):  # inaccessible in a user namespace
         return
     with os.scandir(directory) as scanner:
@@ -88,6 +95,7 @@ def _walk_devices(directory: Path, target: str, access: str) -> Iterator[Device]
 
 
 def _make_device(source: str, path: str, file_stat: os.stat_result, access: str) -> Device | None:
+    """Describe a character or block device as seen at `path`; None for any other file."""
     kinds = ((stat.S_ISCHR, "c"), (stat.S_ISBLK, "b"))
     kind = next((letter for test, letter in kinds if test(file_stat.st_mode)), None)
     if kind is None:
@@ -116,12 +124,14 @@ def build_block_io_limits(host: Resources) -> dict[str, Any]:
 
 
 def _render_limit(device: WeightDevice | ThrottleDevice) -> dict[str, int]:
+    """Return `major`, `minor` and `weight` or `rate` of a device. Raises NoSuchDevice."""
     device_number = _stat(device.Path).st_rdev
     limit = {"weight": device.Weight} if isinstance(device, WeightDevice) else {"rate": device.Rate}
     return {"major": os.major(device_number), "minor": os.minor(device_number), **limit}
 
 
 def _stat(path: str) -> os.stat_result:
+    """Return the status of a device's path, following symlinks. Raises NoSuchDevice."""
     try:
         return Path(path).stat()
     except OSError as error:

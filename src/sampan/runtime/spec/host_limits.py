@@ -87,6 +87,7 @@ class HostLimits(Struct, frozen=True, kw_only=True):
 
     @property
     def can_raise_limits(self) -> bool:
+        """True if the daemon has CAP_SYS_RESOURCE and is not in a user namespace."""
         return "CAP_SYS_RESOURCE" in self.capabilities and self.privileges.ids is None
 
     @classmethod
@@ -133,6 +134,7 @@ def _read_id_list(file: Path) -> str:
 
 
 def _read_hard_limits() -> dict[str, int]:
+    """Return this process's hard limits by `RLIMIT_` name, for those that Python knows."""
     return {
         name: resource.getrlimit(getattr(resource, name))[1]
         for name in RLIMITS.values()

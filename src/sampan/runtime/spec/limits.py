@@ -27,7 +27,10 @@ _DELEGATE_ANNOTATION = "run.oci.delegate-cgroup"  # crun(1): creates this cgroup
 
 
 def fill_defaults(host: HostSettings) -> HostSettings:
-    """Return the settings with Docker's values for the limits that the client left unset."""
+    """Return the settings with Docker's values for the limits that the client left unset.
+
+    With a memory limit, swap defaults to twice that. A PidsLimit of 0 or less becomes None.
+    """
     changes: dict[str, Any] = {}
     if host.Memory > 0 and host.MemorySwap == 0:
         changes["MemorySwap"] = host.Memory * 2
@@ -37,7 +40,11 @@ def fill_defaults(host: HostSettings) -> HostSettings:
 
 
 def check_host_settings(host: HostSettings, host_limits: HostLimits) -> list[str]:
-    """Check a container's host settings and return warnings. Raises InvalidArgument."""
+    """Check a container's host settings and return warnings.
+
+    Raises InvalidArgument. Covers the limits, capabilities, device rules and modes, the
+    delegate-cgroup annotation and ShmSize. Also warns of OomKillDisable without a memory limit.
+    """
     warnings = check_resources(host, host_limits)
     choose_capabilities(host, host_limits)
     for rule in host.DeviceCgroupRules or ():
@@ -65,7 +72,8 @@ def check_host_settings(host: HostSettings, host_limits: HostLimits) -> list[str
 def check_resources(resources: Resources, host_limits: HostLimits) -> list[str]:
     """Check the limits that `update` can change; return warnings for unsupported ones.
 
-    Raises InvalidArgument for an invalid limit.
+    Unsupported limits are not validated. A ulimit that will be lowered also gives a warning. Raises
+    InvalidArgument for an invalid limit.
     """
     resources, warnings = discard_unsupported(resources, host_limits.unsupported)
     _check_memory(resources)
@@ -85,7 +93,7 @@ def check_resources(resources: Resources, host_limits: HostLimits) -> list[str]:
 
 
 def _check_windows(resources: Resources) -> Iterator[str]:
-    """Refuse the limits that only Windows has, or yield warnings for them."""
+    """Yield warnings for CpuPercent and CpuCount; raise InvalidArgument for IOMaximum limits."""
     if resources.IOMaximumBandwidth or resources.IOMaximumIOps:
         raise InvalidArgument(
             "Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps"
@@ -97,6 +105,11 @@ def _check_windows(resources: Resources) -> Iterator[str]:
 
 
 def _check_memory(resources: Resources) -> None:
+    """Raise InvalidArgument for invalid memory settings.
+
+    Limit and reservation must be 0 or at least 6 MiB. Swap needs a limit and must not be below it,
+    the reservation must not exceed it, and swappiness is -1 to 100.
+    """
     memory = resources.Memory
     swap = resources.MemorySwap
     if memory < 0 or 0 < memory < MIN_MEMORY_BYTES:
@@ -123,6 +136,11 @@ def _check_memory(resources: Resources) -> None:
 
 
 def _check_cpu(resources: Resources, host_limits: HostLimits) -> None:
+    """Raise InvalidArgument for invalid CPU settings.
+
+    NanoCpus excludes period and quota, needs CFS, and is limited to the host's CPUs. Shares may not
+    be negative, a period is 1 ms to 1 s, and a positive quota is at least 1 ms.
+    """
     if resources.NanoCpus and resources.CpuPeriod:
         raise InvalidArgument("Conflicting options: Nano CPUs and CPU Period cannot both be set")
     if resources.NanoCpus and resources.CpuQuota:
@@ -179,6 +197,7 @@ def _parse_ranges(text: str) -> list[range]:
 
 
 def _check_ulimit(limit: Ulimit) -> None:
+    """Raise InvalidArgument for an unknown name or a soft limit above the hard; -1 is unlimited."""
     if limit.Name not in RLIMITS:
         raise InvalidArgument(f"invalid ulimit type: {limit.Name}")
     if limit.Hard != -1 and (limit.Soft > limit.Hard or limit.Soft == -1):
@@ -191,7 +210,12 @@ def _check_ulimit(limit: Ulimit) -> None:
 def choose_capabilities(
     host: HostSettings, host_limits: HostLimits, default: Iterable[str] = ()
 ) -> list[str]:
-    """Return the container's capabilities in the kernel's order. Raises InvalidArgument."""
+    """Return the container's capabilities in the kernel's order, limited to the daemon's own.
+
+    A privileged container gets all. Otherwise it gets `default` without CapDrop, plus CapAdd; ALL
+    in CapDrop empties the default, and ALL in CapAdd replaces it with every capability. Raises
+    InvalidArgument for an unknown name.
+    """
     added = _normalize_capabilities(host.CapAdd or (), "CapAdd")
     dropped = _normalize_capabilities(host.CapDrop or (), "CapDrop")
     if host.Privileged:
@@ -281,13 +305,14 @@ def build_resources(host: Resources, host_limits: HostLimits) -> dict[str, Any]:
 
 
 def compute_cpu_quota(host: Resources) -> tuple[int, int]:
-    """Return quota (-1 for none) and period in microseconds."""
+    """Return quota (-1 for none) and period (default 100 ms) in microseconds; NanoCpus wins."""
     if host.NanoCpus > 0:
         return host.NanoCpus * CPU_PERIOD_US // 1_000_000_000, CPU_PERIOD_US
     return host.CpuQuota or -1, host.CpuPeriod or CPU_PERIOD_US
 
 
 def _build_cpu(host: Resources) -> dict[str, Any]:
+    """Return OCI's `cpu` object without unset values; shares are clamped to 2..262144."""
     quota, period = compute_cpu_quota(host)
     limited = quota > 0  # crun can't write -1, and a new group has no quota
     return _drop_none(

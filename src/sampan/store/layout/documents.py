@@ -53,7 +53,10 @@ def blob_path(digest: Digest) -> str:
 
 
 def parse_saved(data: bytes) -> list[SavedImage]:
-    """Parse the manifest.json of a `docker save` archive, or raise InvalidArchive."""
+    """Parse the manifest.json of a `docker save` archive.
+
+    Raises InvalidArchive if it is malformed or lists more than `MAX_ENTRIES` images or names.
+    """
     try:
         saved_images = msgspec.json.decode(data, type=list[SavedImage])
     except (msgspec.DecodeError, msgspec.ValidationError) as error:

@@ -117,6 +117,10 @@ class ImageLoader(StoreUser, kw_only=True):
         ]
 
     def _list_all(self, members: ArchiveMembers) -> list[SavedImage]:
+        """List the archive's images from manifest.json or index.json, else convert a v1 archive.
+
+        Raises InvalidArchive if it has none of these formats, or too many images.
+        """
         images = load_index.list_images(members)
         if images is None and documents.REPOSITORIES in members.documents:
             images = convert_images(members, lambda name: self._get_diff_id(name, members))
@@ -126,7 +130,10 @@ class ImageLoader(StoreUser, kw_only=True):
         return images
 
     def _get_diff_id(self, name: str, members: ArchiveMembers) -> Digest:
-        """Return the diff id of a member, for old configs that don't list it."""
+        """Return the diff id of a member, for old configs that don't list it.
+
+        Raises InvalidArchive if the member is neither a layer nor empty.
+        """
         name = members.resolve(name)
         if name in members.layers:
             return members.layers[name].diff_id
@@ -135,7 +142,10 @@ class ImageLoader(StoreUser, kw_only=True):
         raise InvalidArchive(f"layer {name!r} is missing")
 
     def _add_published(self, published: PublishedImage, members: ArchiveMembers) -> LoadedImage:
-        """Store an archive's images with the manifests they were published as, and tag them."""
+        """Store an archive's images with the manifests they were published as, and tag them.
+
+        The result has the best image for this host, and the images that lost these tags.
+        """
         platform_images = {
             manifest: self._add_image(saved, members).id
             for manifest, saved in published.images.items()
@@ -163,7 +173,11 @@ class ImageLoader(StoreUser, kw_only=True):
         return LoadedImage(self.images.get(image.id), references, tuple(replaced))
 
     def _add_image(self, saved: SavedImage, members: ArchiveMembers) -> Image:
-        """Verify an image's config and platform, unpack its layers, and commit it untagged."""
+        """Verify an image's config and platform, unpack its layers, and commit it untagged.
+
+        Raises WrongBlobDigest, UnsupportedImageOs, ArchivePlatformMismatch, and the errors of
+        `_resolve_layers`.
+        """
         config = members.get_document(saved.Config)
         expected = parse_member_digest(members.resolve(saved.Config))
         if expected not in {None, sha256_of(config)}:
@@ -195,6 +209,10 @@ class ImageLoader(StoreUser, kw_only=True):
     def _resolve_layers(
         self, names: Sequence[str], diff_ids: Sequence[Digest], members: ArchiveMembers
     ) -> list[Descriptor]:
+        """Return the blob of each layer, from the archive or the local store.
+
+        Raises Conflict for too many layers, LengthMismatch, InvalidDiffId, InvalidArchive.
+        """
         check_depth(len(names))
         if len(names) != len(diff_ids):
             raise LengthMismatch(layers=len(names), diff_ids=len(diff_ids))

@@ -18,7 +18,10 @@ from sampan.store.layout.load_members import ArchiveMembers
 
 
 def list_images(members: ArchiveMembers) -> list[SavedImage] | None:
-    """Return the archive's images; None if it has no index. Raises InvalidArchive."""
+    """Return the images in manifest.json, else in index.json; None if both are missing.
+
+    Raises InvalidArchive.
+    """
     if documents.MANIFEST in members.documents:
         return documents.parse_saved(members.documents[documents.MANIFEST])
     if documents.INDEX in members.documents:
@@ -38,7 +41,12 @@ def parse_names(saved: SavedImage) -> tuple[Reference, ...]:
 
 
 def _convert_descriptor(descriptor: Descriptor, members: ArchiveMembers) -> SavedImage:
-    """Turn an entry of index.json into one of manifest.json, choosing a single platform."""
+    """Turn an entry of index.json into one of manifest.json, choosing a single platform.
+
+    That is the first requested platform, or else the host's. The name comes from the annotations,
+    if it is a valid reference and not a bare tag. Raises InvalidArchive for a missing document or
+    an index nested further.
+    """
     document = parse_manifest(
         members.get_document(documents.BLOBS + get_hex(descriptor.digest)),
         descriptor.mediaType,

@@ -152,7 +152,11 @@ class MemberReader(StoreUser, kw_only=True):
     def _read_member(
         self, name: str, entry: TarEntry, reader: TarReader, members: ArchiveMembers
     ) -> None:
-        """Read one archive member into `members`: as a document, a layer or an empty file."""
+        """Read one archive member into `members`: as a document, a layer or an empty file.
+
+        A layer that is already stored is not ingested again, and unrecognized members are ignored.
+        Raises WrongBlobDigest if the content does not match the digest in the name.
+        """
         if name in _INDEX_FILES or name.endswith(".json"):
             members.add_document(name, reader.read_all(MAX_DOCUMENT_BYTES))
             return
@@ -175,7 +179,10 @@ class MemberReader(StoreUser, kw_only=True):
     def _reuse_stored_layer(
         self, name: str, name_digest: Digest | None, members: ArchiveMembers
     ) -> bool:
-        """Lease and record a member's layer if it is already stored; return whether it is."""
+        """Lease a member's layer if it is already stored, and add it to `members.known`.
+
+        `name_digest` may be a blob digest or a diff ID. Returns whether the layer was found.
+        """
         if name_digest is None:
             return False
         members.lease.add_content(name_digest)
@@ -250,6 +257,7 @@ def _is_layer(name: str, head: Bytes) -> bool:
 def _read_with_progress(
     head: Bytes, reader: TarReader, entry: TarEntry, name: str, on_layer: LayerProgress | None
 ) -> Iterator[Bytes]:
+    """Yield `head` and the rest of the member, reporting to `on_layer` after each chunk."""
     chunk = head
     read_bytes = 0
     while chunk:

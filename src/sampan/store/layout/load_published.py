@@ -40,7 +40,10 @@ class PublishedImage(Struct, frozen=True):
 
 
 def list_published(members: ArchiveMembers) -> list[PublishedImage]:
-    """Return each manifest or index that index.json names and that has usable images."""
+    """Return each manifest or index that index.json names and that has usable images.
+
+    Entries with one digest are merged, and get the names from both index.json and manifest.json.
+    """
     data = members.documents.get(oci_layout.INDEX)
     if data is None:
         return []
@@ -70,7 +73,7 @@ def _add_names(image: PublishedImage, configs: list[tuple[str, SavedImage]]) -> 
 
 
 def _read_names(entry: Descriptor) -> Iterator[Reference]:
-    """Yield the reference in an index entry's annotations, if it has a valid one."""
+    """Yield the reference in an index entry's annotations, unless invalid or a bare tag."""
     annotations = entry.annotations or {}
     text = annotations.get(oci_layout.NAME_ANNOTATION, "") or annotations.get(
         oci_layout.REF_ANNOTATION, ""
@@ -83,7 +86,11 @@ def _read_names(entry: Descriptor) -> Iterator[Reference]:
 
 
 def _collect_published(root: Descriptor, members: ArchiveMembers) -> PublishedImage:
-    """Collect the archive's documents and images that are reachable from `root`."""
+    """Collect the archive's documents and loadable images that are reachable from `root`.
+
+    Missing documents are skipped, and `images` is limited to the requested platforms. A root
+    manifest that `docker save` generated yields no image. `names` is left empty.
+    """
     images: dict[Digest, SavedImage] = {}
     documents: dict[Digest, bytes] = {}
     pending = deque([root])
@@ -129,7 +136,11 @@ def _is_loadable_image(document: Manifest, members: ArchiveMembers) -> bool:
 
 
 def _is_generated_by_save(document: Manifest, members: ArchiveMembers) -> bool:
-    """Return whether `docker save` generated this manifest only for the archive."""
+    """Return whether `docker save` generated this manifest only for the archive.
+
+    That is assumed if the archive has manifest.json, and the manifest has an uncompressed layer or
+    no layers.
+    """
     has_plain_layer = any(
         layer.mediaType in mediatypes.UNCOMPRESSED_LAYERS for layer in document.layers
     )
@@ -139,7 +150,7 @@ def _is_generated_by_save(document: Manifest, members: ArchiveMembers) -> bool:
 def _select_platforms(
     images: dict[Digest, SavedImage], members: ArchiveMembers
 ) -> dict[Digest, SavedImage]:
-    """Return the images for the requested platforms; all if none was requested."""
+    """Return the best image for each requested platform; all images if none was requested."""
     if not members.platforms or not images:
         return images
     available = [_read_platform(saved, members) for saved in images.values()]

@@ -120,7 +120,11 @@ def _make_history_entry(config: _V1Config) -> dict[str, str]:
 
 
 def _encode_config(config: dict[str, Any], chain: _Chain) -> bytes:
-    """Encode a v1 config in the current format, with the layers and history of `chain`."""
+    """Encode a v1 config in the current format, with the layers and history of `chain`.
+
+    V1-only fields are dropped. Top-level keys are sorted and `<>&` escaped, as Go does, so that the
+    ID matches Docker's.
+    """
     converted = {key: value for key, value in config.items() if key not in _V1_ONLY_FIELDS}
     converted["rootfs"] = {"type": "layers", "diff_ids": chain.diff_ids}
     converted["history"] = chain.history

@@ -86,7 +86,7 @@ class _ArchiveWriter:
         self._writer.finish()
 
     def _add_published(self, copy: PublishedCopy) -> None:
-        """Write the blobs of a published image unchanged."""
+        """Write the blobs of a published image unchanged, each once, and its legacy symlinks."""
         mtime_ns = max(copy.image.created_ns, 0) // NANOS * NANOS
         for digest in copy.blobs:
             name = documents.blob_path(digest)
@@ -100,7 +100,10 @@ class _ArchiveWriter:
             self._add_link(diff_id, documents.blob_path(layer.digest))
 
     def _add_image(self, image: Image) -> Descriptor:
-        """Write an image's config, uncompressed layers and manifest; describe the manifest."""
+        """Write an image's config, uncompressed layers and manifest; describe the manifest.
+
+        The manifest is a new OCI manifest, with the annotations of the stored one.
+        """
         config = self._content.read(image.id)
         mtime_ns = max(image.created_ns, 0) // NANOS * NANOS
         self._add_file(documents.blob_path(image.id), config, mtime_ns)
@@ -119,6 +122,7 @@ class _ArchiveWriter:
         return Descriptor(mediaType=mediatypes.OCI_MANIFEST, digest=digest, size=len(data))
 
     def _describe_layers(self, image: Image) -> list[Descriptor]:
+        """Return descriptors of the image's uncompressed layers, which must be written already."""
         return [
             Descriptor(mediaType=mediatypes.OCI_LAYER, digest=diff_id, size=self._sizes[diff_id])
             for diff_id in image.spec.rootfs.diff_ids

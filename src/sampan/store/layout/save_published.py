@@ -35,7 +35,10 @@ def find_published_copy(
     named_image: NamedImage,
     references: Sequence[Reference],
 ) -> PublishedCopy | None:
-    """Return the blobs of a published image; None if its manifest or a layer is missing."""
+    """Return the blobs of a published image; None if its manifest or a layer is missing.
+
+    Also returns None if the manifest's config is not this image's.
+    """
     roots = images.root_manifests
     root = None if named_image.top is None else roots.find_descriptor(named_image.top)
     manifest = (

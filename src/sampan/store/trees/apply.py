@@ -64,6 +64,7 @@ class _WritebackReader:
         return data
 
     def close(self) -> None:
+        """Wait for the running writeback; the source stays open."""
         self._early_sync.wait()  # its descriptor keeps the tree from being unmounted
 
 

@@ -37,7 +37,10 @@ def is_whiteout(file_stat: os.stat_result) -> bool:
 
 
 def is_opaque(directory: str | int) -> bool:
-    """Return whether overlayfs's mark on the directory hides the lower layers' content."""
+    """Return whether overlayfs's mark on the directory hides the lower layers' content.
+
+    Returns False if the mark cannot be read.
+    """
     try:
         return os.getxattr(directory, OPAQUE_XATTR) == b"y"
     except OSError:
@@ -168,6 +171,7 @@ class TreeWriter:
         return fd, f"{path}/", _list_reversed(fd)
 
     def _add_directory(self, fd: int, name: str) -> None:
+        """Write a directory's own entry; in a layer, also the marker of an opaque directory."""
         entry = _make_entry(name, os.fstat(fd), TarKind.DIRECTORY, xattrs=_read_xattrs(fd))
         self._writer.add(entry)
         if self._layer and is_opaque(fd):
@@ -176,7 +180,10 @@ class TreeWriter:
     def _add_non_directory(
         self, directory: int, name: str, path: str, file_stat: os.stat_result
     ) -> None:
-        """Add the non-directory `name` in the open directory as `path`; skip a socket."""
+        """Add the non-directory `name` in the open directory as `path`; skip a socket.
+
+        In a layer, a whiteout becomes a `.wh.` entry. A later name of an inode becomes a hard link.
+        """
         if self._layer and is_whiteout(file_stat):
             self._writer.add(TarEntry(name=f"{path[: -len(name)]}{WHITEOUT_PREFIX}{name}", mode=0))
             return
@@ -197,7 +204,10 @@ class TreeWriter:
             self._writer.add(_make_entry(path, file_stat, kind))
 
     def _add_file(self, directory: int, name: str, path: str) -> None:
-        """Write a regular file, with size and attributes taken from the open file."""
+        """Write a regular file, with size and attributes taken from the open file.
+
+        Skips a file that is no longer a regular file.
+        """
         fd = self._open_file(name, directory)
         if fd is None:
             return
@@ -230,6 +240,7 @@ def _list_reversed(fd: int) -> list[str]:
 
 
 def _read_xattrs(fd: int) -> dict[str, bytes]:
+    """Return the open file's xattrs that belong in an archive; {} if they cannot be listed."""
     try:
         names = os.listxattr(fd)
     except OSError:
@@ -238,6 +249,6 @@ def _read_xattrs(fd: int) -> dict[str, bytes]:
 
 
 def _is_archived(xattr: str) -> bool:
-    """Return whether the extended attribute belongs in an archive."""
+    """Return whether the xattr is `security.capability`, or `user.*` but not `user.overlay.*`."""
     is_user_xattr = xattr.startswith("user.") and not xattr.startswith("user.overlay.")
     return is_user_xattr or xattr == "security.capability"

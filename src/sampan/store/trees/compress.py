@@ -56,7 +56,10 @@ class _Compressor(Protocol):
 
 
 def describe_compressed(content: ContentStore, blob: Descriptor) -> Descriptor | None:
-    """Return a blob's descriptor if it is gzip or zstd, which registries accept; else None."""
+    """Return a blob's descriptor if it is gzip or zstd, which registries accept; else None.
+
+    The content decides. A compressed layer's media type is kept; any other is corrected.
+    """
     compression = _detect_compression(content, blob)
     if compression not in {Compression.GZIP, Compression.ZSTD}:
         return None
@@ -148,6 +151,7 @@ class _NullCompressor:
 
 
 def _make_gzip_compressor(level: int | None) -> _Compressor:
+    """Return a gzip compressor: zlib at `level`, or the faster ISA-L for None."""
     if level is None:
         compressor: _Compressor = isal_zlib.compressobj(
             ISAL_GZIP_LEVEL, isal_zlib.DEFLATED, _GZIP_WBITS
@@ -157,6 +161,7 @@ def _make_gzip_compressor(level: int | None) -> _Compressor:
 
 
 def _make_zstd_compressor(level: int | None) -> _Compressor:
+    """Return a zstd compressor at `level`, but at least 1; the default is 3."""
     compressor: _Compressor = zstandard.ZstdCompressor(
         level=3 if level is None else max(level, 1)
     ).compressobj()
@@ -171,7 +176,10 @@ _COMPRESSOR_FACTORIES: dict[Compression, Callable[[int | None], _Compressor]] = 
 
 
 def to_oci_media_type(layer: Descriptor) -> Descriptor:
-    """Replace Docker's media type of a gzip layer by OCI's."""
+    """Replace Docker's media type of a gzip layer by OCI's, keeping only digest and size.
+
+    Other layers are returned unchanged.
+    """
     if layer.mediaType != mediatypes.DOCKER_LAYER_GZIP:
         return layer
     return Descriptor(mediaType=mediatypes.OCI_LAYER_GZIP, digest=layer.digest, size=layer.size)

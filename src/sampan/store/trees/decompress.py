@@ -118,6 +118,7 @@ class _ZstdDecompressor:
         return not self._pending
 
     def decompress(self, data: Bytes, max_length: int) -> bytes:
+        """Decompress the next 1 KiB of pending input; `max_length` is ignored."""
         if data:  # the caller passes data only if `needs_input`
             self._pending = memoryview(data)
         chunk = self._pending[:_ZSTD_INPUT_BYTES]
@@ -149,6 +150,10 @@ class _DecompressingReader:
         self._decompressor = _DECOMPRESSOR_FACTORIES[compression]()
 
     def read(self, size: int, /) -> Bytes:
+        """Return the next decompressed chunk, or b"" at the end; zstd may exceed `size`.
+
+        Raises CorruptCompression for corrupt or truncated data.
+        """
         while True:
             if self._decompressor.eof and not self._start_next_member():
                 return b""
@@ -165,7 +170,10 @@ class _DecompressingReader:
                 return chunk
 
     def _start_next_member(self) -> bool:
-        """Start decompressing the next concatenated member; return False at EOF."""
+        """Start decompressing the next concatenated member, skipping zeros; return False at EOF.
+
+        Raises CorruptCompression if other data follows.
+        """
         rest = self._decompressor.unused_data
         while True:
             rest = rest.lstrip(b"\0")

@@ -37,7 +37,8 @@ class PathChange(Struct, frozen=True):
 def list_changes(upper: Path, lowers: list[Path]) -> list[PathChange]:
     """Return the changes of `upper` against `lowers` (uppermost first), sorted by path.
 
-    Directories that are in `upper` only because something in them changed count as modified.
+    Directories that are in `upper` only because something in them changed count as modified. Names
+    that an opaque directory hides count as deleted.
     """
     changes: list[PathChange] = []
     # (directory of upper, directories of the stack that make up the lower view of it, its path)
@@ -75,7 +76,7 @@ def _classify_change(
 
 
 def _stat_in_lowers(lower_dirs: list[str], name: str) -> os.stat_result | None:
-    """Return the stat of a name in the merged lower directories; None if it is missing."""
+    """Return the uppermost lstat of a name in the lower directories; None if missing or deleted."""
     for directory in lower_dirs:
         try:
             file_stat = os.lstat(f"{directory}/{name}")
@@ -116,6 +117,7 @@ def _list_visible_names(lower_dirs: list[str]) -> set[str]:
 
 
 def _list_sorted_entries(directory: str) -> list[os.DirEntry[str]]:
+    """Return a directory's entries sorted by name; none if the directory is missing."""
     try:
         with os.scandir(directory) as entries:
             return sorted(entries, key=lambda entry: entry.name)

@@ -42,6 +42,7 @@ class DirectoryFdCache:
         self._free_thread: threading.Thread | None = None
 
     def close(self) -> None:
+        """Close all descriptors, and wait for the thread that frees a large file."""
         self.invalidate()
         self.trim()
         os.close(self._root_fd)
@@ -51,7 +52,8 @@ class DirectoryFdCache:
     def remove_entry(self, parent: int, name: str) -> None:
         """Remove the file or tree with this name, so that a member can replace it.
 
-        With `keep_directories`, raises DirectoryInTheWay for a directory.
+        Removing a directory or symlink invalidates the cache. A large file's blocks may be freed in
+        the background. With `keep_directories`, raises DirectoryInTheWay for a directory.
         """
         file_stat = os.stat(name, dir_fd=parent, follow_symlinks=False)
         if stat.S_ISDIR(file_stat.st_mode):
@@ -123,7 +125,10 @@ class DirectoryFdCache:
         raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
 
     def _walk(self, parts: Parts, *, create: bool) -> int | Parts:
-        """Open a path component by component; at a symlink, return the resolved path."""
+        """Open a path component by component; return a new descriptor, which the caller owns.
+
+        At the first symlink, returns the whole path with that symlink resolved instead.
+        """
         depth = max(len(parts) - 1, 0)  # `parts` is empty for a symlink to the root
         while depth and parts[:depth] not in self._cache:
             depth -= 1
@@ -155,6 +160,10 @@ class DirectoryFdCache:
         return real
 
     def _open_or_create(self, parent: int, name: str, *, create: bool) -> int:
+        """Open a subdirectory without following a symlink, and return its descriptor.
+
+        With `create`, a missing directory is created; in a layer, it also replaces a whiteout.
+        """
         try:
             return os.open(name, _DIR_FLAGS, dir_fd=parent)
         except FileNotFoundError:

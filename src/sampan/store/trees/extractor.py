@@ -89,7 +89,10 @@ class Extractor:
         self._directories.close()
 
     def add(self, entry: TarEntry, reader: TarReader) -> None:
-        """Extract one member. Raises InvalidArgument for a bad one, NoSpace, OSError."""
+        """Extract one member, replacing an existing entry; update `inodes` and `size_bytes`.
+
+        Whiteouts are not counted. Raises InvalidArgument for a bad member, NoSpace, OSError.
+        """
         self._directories.trim()
         parts = self._resolve_name(entry.name)
         try:
@@ -114,7 +117,7 @@ class Extractor:
         self.inodes += 1
 
     def finish(self) -> None:
-        """Set the times of directories, innermost first."""
+        """Set the times of directories, innermost first; skip those that no longer exist."""
         for parts in sorted(self._dir_times, key=len, reverse=True):
             self._directories.trim()
             try:
@@ -126,6 +129,10 @@ class Extractor:
     # --- kinds ------------------------------------------------------------------------------
 
     def _create(self, parts: Parts, entry: TarEntry, reader: TarReader) -> None:
+        """Create a member according to its kind, with its missing parent directories.
+
+        Raises BadEntry for an unknown kind, or a non-directory in place of the target directory.
+        """
         if entry.kind is TarKind.DIRECTORY:
             self._add_directory(parts, entry)
             return
@@ -149,6 +156,10 @@ class Extractor:
                 raise BadEntry("open", entry.name, "unhandled tar header type")
 
     def _add_directory(self, parts: Parts, entry: TarEntry) -> None:
+        """Create or reuse a directory and set its attributes; `finish` sets its time.
+
+        The target directory itself keeps its attributes, except in a layer.
+        """
         if parts != self._into:
             self._directories.ensure_directory(self._directories.open(parts[:-1]), parts[-1])
         elif not self._layer:
@@ -158,6 +169,7 @@ class Extractor:
         self._dir_times[parts] = entry.mtime_ns
 
     def _add_file(self, parent: int, name: str, entry: TarEntry, reader: TarReader) -> None:
+        """Create or replace a regular file with its data and attributes; add to `size_bytes`."""
         # A root-owned file can be created with its final permissions, which saves a chmod.
         mode = 0o600 if any(self._choose_owner(entry)) else entry.mode & 0o777
         fd = self._create_replacing(
@@ -172,7 +184,11 @@ class Extractor:
         self.size_bytes += entry.size_bytes
 
     def _add_hard_link(self, parent: int, name: str, entry: TarEntry) -> None:
-        """Create a hard link. Raises BadEntry or EscapingEntry for an invalid target."""
+        """Create a hard link; a link to itself is ignored.
+
+        Raises BadEntry if the target is missing or a directory, and EscapingEntry if it is the
+        extraction's root.
+        """
         target = self._resolve_name(entry.link)
         if not target or target == self._into:
             raise EscapingEntry(entry.link)
@@ -225,7 +241,11 @@ class Extractor:
     # --- whiteouts --------------------------------------------------------------------------
 
     def _add_whiteout(self, parts: Parts, name: str) -> None:
-        """Convert a `.wh.` member to an overlay whiteout or an opaque marker."""
+        """Convert a `.wh.` member to an overlay whiteout or an opaque marker.
+
+        Other `.wh..wh.` names are ignored. If this layer already has the name, the entry remains,
+        and a directory becomes opaque. Raises EscapingEntry for "", "." or "..".
+        """
         parent = self._directories.open(parts[:-1])
         basename = parts[-1]
         if basename == OPAQUE_NAME:

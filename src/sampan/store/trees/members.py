@@ -62,7 +62,11 @@ def is_full(error: OSError) -> bool:
 
 
 def convert_extract_error(error: OSError, name: str, owner: tuple[int, int] = (0, 0)) -> Exception:
-    """Convert an extraction OSError to BadEntry or NoSpace; return others unchanged."""
+    """Convert an extraction OSError to BadEntry or NoSpace; return others unchanged.
+
+    BadEntry is for errors caused by the member's name or metadata, or by an `owner` outside the
+    engine's user namespace.
+    """
     ids = read_privileges().ids
     if error.errno == errno.EINVAL and ids and not ids.is_mapped(*owner):
         reason = (

@@ -105,12 +105,16 @@ class TreeCopy:
                 self._finish_directory(directory)
 
     def _open(self, path: Path) -> int:
+        """Open a directory as an O_PATH descriptor, which is closed when `run` ends."""
         fd = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         self._stack.callback(os.close, fd)
         return fd
 
     def _copy_directory(self, directory: str) -> list[str]:
-        """Copy a directory's entries and delete extra ones; return its subdirectory names."""
+        """Copy a directory's entries and delete extra ones; return its subdirectory names.
+
+        Does nothing if the source directory has vanished.
+        """
         with ExitStack() as stack:
             if (source := self._open_source_directory(stack, directory)) is None:
                 return []  # the next pass removes it
@@ -124,7 +128,10 @@ class TreeCopy:
             ]
 
     def _open_source_directory(self, stack: ExitStack, directory: str) -> int | None:
-        """Open a source directory until `stack` closes; return None if it has vanished."""
+        """Open a source directory until `stack` closes; return None if it has vanished.
+
+        A missing root raises OSError.
+        """
         try:
             return _open_directory(stack, self._source, directory)
         except OSError as error:
@@ -133,7 +140,11 @@ class TreeCopy:
             return None
 
     def _copy_entry(self, source: int, target: int, name: str, directory: str) -> bool:
-        """Copy one entry; return True for a directory, whose content is still to be copied."""
+        """Copy one entry; return True for a directory, whose content is still to be copied.
+
+        A target of another type is removed first. Later names of an inode become hard links. An
+        up-to-date file only counts as progress, and a vanished entry is skipped.
+        """
         source_stat = _stat_entry(source, name)
         if source_stat is None:
             return False
@@ -169,7 +180,10 @@ class TreeCopy:
         return True
 
     def _replace(self, source: int, target: int, name: str, source_stat: os.stat_result) -> None:
-        """Copy anything but a directory under a temporary name, then rename it."""
+        """Copy anything but a directory under a temporary name, then rename it.
+
+        A regular file that has vanished is skipped.
+        """
         if stat.S_ISREG(source_stat.st_mode):
             if (source_fd := self._open_file(source, name)) is None:
                 return
@@ -246,6 +260,7 @@ def remove_entry(directory: int, name: str) -> None:
 
 
 def _stat_entry(directory: int, name: str) -> os.stat_result | None:
+    """Return the lstat of `name` in the open directory, or None if it is missing."""
     try:
         return os.stat(name, dir_fd=directory, follow_symlinks=False)
     except FileNotFoundError:
@@ -253,7 +268,10 @@ def _stat_entry(directory: int, name: str) -> os.stat_result | None:
 
 
 def _is_up_to_date(source: os.stat_result, target: os.stat_result) -> bool:
-    """Return whether size and times show that the target is a current copy of the source."""
+    """Return whether size and mtime match, and the source's ctime is older than the target's.
+
+    The ctimes must differ by more than a clock tick.
+    """
     return (
         source.st_size == target.st_size
         and source.st_mtime_ns == target.st_mtime_ns
@@ -307,9 +325,10 @@ def _copy_data(source_fd: int, target_fd: int, size: int, progress: Progress) ->
 def _copy_attributes(
     source_fd: int, target_fd: int, source_stat: os.stat_result, translation: OwnerTranslation
 ) -> None:
-    """Copy owner, mode, extended attributes and times between two open files.
+    """Copy owner, mode, xattrs and times between open files; remove the target's extra xattrs.
 
-    The owner comes first: changing it clears file capabilities and the set-user-id bit.
+    Overlay's mount-specific xattrs are left alone. The owner comes first: changing it clears file
+    capabilities and the set-user-id bit.
     """
     os.fchown(target_fd, *translation.owner(source_stat.st_uid, source_stat.st_gid))
     os.fchmod(target_fd, stat.S_IMODE(source_stat.st_mode))
