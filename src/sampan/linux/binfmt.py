@@ -35,6 +35,7 @@ def is_other_architecture(header: bytes, architecture: str) -> bool:
 
 
 def _read_machine(header: bytes) -> int:
+    """Return the `e_machine` field of an ELF header, in the header's byte order."""
     return int.from_bytes(header[18:20], "little" if header[5:6] == b"\1" else "big")
 
 

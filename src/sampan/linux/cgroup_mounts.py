@@ -19,7 +19,7 @@ from sampan.linux.cgroups import ROOT
 log = logging.getLogger(__name__)
 
 _MOUNT_FLAGS = libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
-# By crun.
+# The directories in which crun expects these hierarchies.
 _CRUN_HIERARCHY_NAMES = {"net_prio,net_cls": "net_cls,net_prio", "cpuacct,cpu": "cpu,cpuacct"}
 
 
@@ -51,7 +51,10 @@ class HierarchyMounts:
         self._last_memberships = memberships if is_complete else ""
 
     def _mount_hierarchy(self, controllers: str) -> None:
-        """Mount the v1 hierarchy of `controllers` if its directory is unmounted; log a failure."""
+        """Mount the v1 hierarchy of `controllers` unless it is mounted, and remember it.
+
+        Does nothing if its directory is missing. A failure is only logged.
+        """
         target = self._root / _CRUN_HIERARCHY_NAMES.get(controllers, controllers).removeprefix(
             "name="
         )

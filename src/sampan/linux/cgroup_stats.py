@@ -77,7 +77,8 @@ def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
 def read_usage(layout: CgroupLayout, group: str) -> tuple[int, int]:
     """Return the CPU time in ns, and the memory in bytes without the inactive page cache.
 
-    This is polled continuously for all containers, so it reads as little as possible.
+    A missing group or controller yields 0. This is polled continuously for all containers, so it
+    reads as little as possible.
     """
 
     def read(controller: str, name: str, key: bytes = b"") -> int:
@@ -121,6 +122,7 @@ def _read_rows(path: Path) -> dict[str, int]:
 
 
 def _read_cpu_v1(layout: CgroupLayout, group: str) -> CgroupCpuStats:
+    """Read CPU usage and throttling; all zeros if the cpuacct controller isn't mounted."""
     cpuacct = layout.find_directory(group, "cpuacct")
     if cpuacct is None:
         return CgroupCpuStats()
@@ -151,6 +153,7 @@ def _read_cpu_v2(directory: Path) -> CgroupCpuStats:
 
 
 def _read_memory_v1(directory: Path | None) -> CgroupMemoryStats:
+    """Read memory usage; all zeros without a directory. A limit of 2**62 or more becomes 0."""
     if directory is None:
         return CgroupMemoryStats()
     limit = _read_number(directory / "memory.limit_in_bytes")
@@ -164,6 +167,7 @@ def _read_memory_v1(directory: Path | None) -> CgroupMemoryStats:
 
 
 def _read_memory_v2(directory: Path) -> CgroupMemoryStats:
+    """Read memory usage; `failures` is the `oom` count in memory.events."""
     return CgroupMemoryStats(
         usage_bytes=_read_number(directory / "memory.current"),
         max_usage_bytes=_read_number(directory / "memory.peak"),
@@ -174,6 +178,10 @@ def _read_memory_v2(directory: Path) -> CgroupMemoryStats:
 
 
 def _read_io_v1(directory: Path | None, name: str) -> Iterator[IoEntry]:
+    """Yield the per-device rows of `blkio.throttle.NAME_recursive` or `blkio.NAME_recursive`.
+
+    The first file that exists is used; without either, nothing is yielded.
+    """
     names = (f"blkio.throttle.{name}_recursive", f"blkio.{name}_recursive")
     path = next(
         (

@@ -95,7 +95,11 @@ class CgroupLayout(Struct, frozen=True):
 
     @classmethod
     def detect(cls, mountinfo: str | None = None) -> Self:
-        """Read the layout from /proc/self/mountinfo, or from the given text."""
+        """Read the layout from /proc/self/mountinfo, or from the given text.
+
+        Mounts hidden by a later mount at /sys/fs/cgroup are ignored. Without any v1 hierarchy, the
+        version is v2, even if nothing is mounted.
+        """
         text = Path("/proc/self/mountinfo").read_text() if mountinfo is None else mountinfo
         controllers: dict[str, Path] = {}
         unified: Path | None = None
@@ -164,7 +168,7 @@ class CgroupLayout(Struct, frozen=True):
         return None if directory is None else directory / name
 
     def list_pids(self, group: str) -> list[int]:
-        """Return the pids in the group and below it."""
+        """Return the sorted pids in the group and below it; none if the group is missing."""
         pids: set[int] = set()
         # In v1, every container is in this hierarchy.
         directory = self.find_directory(group, "devices")
@@ -192,8 +196,9 @@ class CgroupLayout(Struct, frozen=True):
     def update(self, group: str, limits: CgroupLimits) -> None:
         """Write new limits to an existing group.
 
-        Raises Internal if a setting is missing or rejected; earlier writes are not reverted.
-        Missing swap settings are skipped.
+        The I/O weight goes to `io.bfq.weight` if that exists. Missing swap settings are skipped.
+        Raises Internal if another setting is missing, or one is rejected; earlier writes are not
+        reverted.
         """
         render_settings = (
             render_v2_settings if self.version is CgroupVersion.V2 else render_v1_settings
@@ -247,7 +252,10 @@ def _write(setting: Path, value: str) -> None:
 
 
 def render_v1_settings(limits: CgroupLimits) -> dict[str, str]:
-    """Return the values to write by cgroup v1 file name, in write order."""
+    """Return the values to write by cgroup v1 file name, in write order.
+
+    Unset limits and per-device limits are omitted.
+    """
     pairs = {
         "memory.limit_in_bytes": limits.memory_bytes,
         "memory.memsw.limit_in_bytes": limits.memory_swap_bytes,
@@ -266,7 +274,11 @@ def render_v1_settings(limits: CgroupLimits) -> dict[str, str]:
 
 
 def render_v2_settings(limits: CgroupLimits) -> dict[str, str]:
-    """Return the values to write by cgroup v2 file name."""
+    """Return the values to write by cgroup v2 file name; negative limits become "max".
+
+    Swap excludes memory, and CPU shares and the I/O weight are rescaled. Real-time and per-device
+    limits are omitted.
+    """
     settings: dict[str, str] = {}
 
     def set_limit(name: str, value: int | None) -> None:

@@ -53,7 +53,7 @@ class Heap:
 
 
 async def trim_periodically(workers: Workers) -> None:
-    """Return free heap pages to the kernel every `TRIM_INTERVAL_S`, until cancelled."""
+    """Call `Heap.trim_if_due` every `TRIM_INTERVAL_S`, until cancelled; log failures."""
     heap = Heap(find_trim(), workers)
     error_message = "memory not given back"
     await run_periodically(

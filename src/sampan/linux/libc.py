@@ -185,6 +185,7 @@ def setfsuid(uid: int) -> int:
 
 
 def setfsgid(gid: int) -> int:
+    """Set the group of the thread's new files and return the previous gid. Fails silently."""
     return int(_libc.setfsgid(ctypes.c_uint32(gid)))
 
 
@@ -225,6 +226,7 @@ def move_mount(from_fd: int, from_path: str, to_fd: int, to_path: StrPath, flags
 
 
 def fsopen(fstype: str) -> int:
+    """Return a close-on-exec descriptor of a new file system context."""
     return _syscall("fsopen", None, _NR_FSOPEN, fstype.encode(), FSOPEN_CLOEXEC)
 
 
@@ -245,6 +247,7 @@ def fsconfig_create(descriptor: int) -> None:
 
 
 def fsmount(descriptor: int, attributes: int) -> int:
+    """Return a close-on-exec descriptor of a detached mount of the context's file system."""
     return _syscall("fsmount", None, _NR_FSMOUNT, descriptor, FSMOUNT_CLOEXEC, attributes)
 
 

@@ -144,6 +144,10 @@ def mount_all(mounts: Sequence[KernelMount], target: Path) -> None:
 
 
 def mount_one(mount: KernelMount, target: Path) -> None:
+    """Make a bind, overlay or ordinary mount at `target`, and set its propagation.
+
+    An overlay is mounted as `mount.owner`. Raises OSError.
+    """
     parsed = parse_options(mount.options)
     if mount.fstype == "bind" or parsed.flags & libc.MS_BIND:
         _bind(mount.source, target, parsed)
@@ -170,7 +174,10 @@ def bind(
 
 
 def _bind(source: str, target: Path, parsed: ParsedOptions) -> None:
-    """Bind-mount `source`; its attributes are set first, so that it's never seen writable."""
+    """Bind-mount `source`; its attributes are set first, so that it's never seen writable.
+
+    Applies only ro, nosuid, nodev, noexec and the propagation.
+    """
     recursive = libc.AT_RECURSIVE if parsed.flags & libc.MS_REC else 0
     with libc.clone_tree(source, recursive) as tree:
         attributes = _convert_flags(parsed.flags)
@@ -194,7 +201,7 @@ def list_locked_options(source: str) -> tuple[str, ...]:
 
 
 def _convert_flags(flags: int) -> int:
-    """Return the per-mount flags of mount(2) as MOUNT_ATTR bits, which have the same values."""
+    """Return ro, nosuid, nodev and noexec of `flags` as MOUNT_ATTR bits (the same values)."""
     mask = libc.MS_RDONLY | libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
     return flags & mask
 
@@ -205,6 +212,7 @@ def _escape(path: str) -> str:
 
 
 def _format_overlay_data(lowers: Iterable[str], data: Iterable[str]) -> str:
+    """Return overlayfs's mount data: `lowerdir=` with the escaped `lowers`, then `data`."""
     return ",".join(("lowerdir=" + ":".join(map(_escape, lowers)), *data))
 
 

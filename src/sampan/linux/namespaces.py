@@ -114,7 +114,7 @@ def switch_netns(netns: int) -> None:
 
 
 def remove_netns(path: Path) -> None:
-    """Unmount the namespace and delete its file. Idempotent."""
+    """Unmount the namespace, twice if it is mounted twice, and delete its file. Idempotent."""
     unmount(path, lazy=True)
     try:
         path.unlink(missing_ok=True)

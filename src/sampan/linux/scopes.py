@@ -69,4 +69,5 @@ def parse_cgroups_path(runtime_path: str) -> str:
 
 
 def get_unit_name(group: str) -> str:
+    """Return the last component of a cgroup path."""
     return group.rpartition("/")[2]

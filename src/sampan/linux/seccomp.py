@@ -72,6 +72,7 @@ class _Comparison(ctypes.Structure):
 
 
 def _load_libseccomp() -> ctypes.CDLL:
+    """Load libseccomp and declare its functions; raise Unsupported if it is missing."""
     try:
         library = ctypes.CDLL(dependencies.SECCOMP.library)
     except OSError as error:
@@ -97,8 +98,9 @@ def _load_libseccomp() -> ctypes.CDLL:
 def compile_filter(profile: dict[str, Any]) -> bytes:
     """Compile an OCI seccomp object to a BPF program.
 
-    Raises Unsupported for what only the runtime can do (SCMP_ACT_NOTIFY, flags) and Internal when
-    the library refuses a rule.
+    Unless the default action is permissive, the program starts with the ENOSYS check. Raises
+    Unsupported if libseccomp is missing or only the runtime can apply the profile (SCMP_ACT_NOTIFY,
+    flags, a listener), and Internal if the library refuses a rule.
     """
     if profile.get("flags") or profile.get("listenerPath"):
         raise Unsupported("seccomp flags are left to the runtime")
@@ -149,7 +151,10 @@ def _build_enosys_stub(library: ctypes.CDLL, architectures: list[int], names: se
 
 
 def _encode_action(name: str, errno_ret: int | None) -> int:
-    """Return libseccomp's value for the action, with `errno_ret` (default EPERM)."""
+    """Return libseccomp's value for the action; raise Unsupported for an unknown one.
+
+    ERRNO and TRACE actions carry `errno_ret`, by default EPERM.
+    """
     try:
         action = _ACTIONS[name]
     except KeyError:
@@ -160,7 +165,10 @@ def _encode_action(name: str, errno_ret: int | None) -> int:
 
 
 def _add_rule(library: ctypes.CDLL, context: int, rule: dict[str, Any], default: str) -> None:
-    """Add a seccomp profile's rule to the filter, unless it repeats the `default` action."""
+    """Add a profile's rule to the filter, unless it repeats `default` without an `errnoRet`.
+
+    Unknown system calls are skipped. Raises Internal if the library refuses the rule.
+    """
     if rule["action"] == default and "errnoRet" not in rule:
         return  # the library refuses rules that change nothing
     action = _encode_action(rule["action"], rule.get("errnoRet"))
@@ -179,7 +187,7 @@ def _add_rule(library: ctypes.CDLL, context: int, rule: dict[str, Any], default:
 
 
 def _export(library: ctypes.CDLL, context: int) -> bytes:
-    """Return the seccomp filter as a compiled BPF program."""
+    """Return the seccomp filter as a compiled BPF program. Raises Internal on failure."""
     buffer = libc.memfd_create("seccomp")
     try:
         failure = library.seccomp_export_bpf(context, buffer)

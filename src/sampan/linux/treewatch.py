@@ -67,7 +67,7 @@ class TreeWatch:
             self._watch(root.parent)
 
     def _watch_tree(self, directory: Path) -> list[Path]:
-        """Watch the directory recursively, and return all paths in it."""
+        """Watch the directory recursively, and return all paths below it that aren't skipped."""
         self._watch(directory)
         added = []
         with os.scandir(directory) as listed:
@@ -102,7 +102,10 @@ class TreeWatch:
         return changed
 
     def _handle_event(self, watch_id: int, mask: int, name: str) -> set[Path]:
-        """Return the paths that one inotify event changes, and watch any new directories."""
+        """Return the paths that one inotify event changes; the roots after a queue overflow.
+
+        A new directory is watched, and its contents count as changed. A removed watch is forgotten.
+        """
         if mask & IN_Q_OVERFLOW:
             return set(self._roots)
         if mask & IN_IGNORED:

@@ -38,6 +38,10 @@ class _HelperProcess:
     """The process behind a user namespace: see nsmaker.py."""
 
     def __init__(self, userns: int | None = None) -> None:
+        """Start the helper in `userns` or a new user namespace, and wait until it is ready.
+
+        Raises Unavailable if it can't enter the namespace.
+        """
         self._channel, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._channel.settimeout(_HELPER_TIMEOUT_S)
         passed_fds = [child_end.fileno(), *([] if userns is None else [userns])]
@@ -97,6 +101,7 @@ class UserNamespace:
     """The containers' user namespace, which OCI runtimes find at `path`. Thread-safe."""
 
     def __init__(self, ids: IdMap) -> None:
+        """Create the namespace through a helper process, and write its ID maps."""
         self.ids = ids
         self._lock = threading.Lock()
         self._helper = _HelperProcess()

@@ -98,7 +98,7 @@ class SandboxController:
         self._sandboxes: dict[str, Sandbox] = {}
 
     def get_dns_view(self, container_id: str) -> DnsView:
-        """Return the networks and names that the container's resolver sees. Thread-safe."""
+        """Return the container's DNS view; an empty one without a sandbox. Thread-safe."""
         netns = self._sandboxes.get(container_id)
         return netns.view if netns else DnsView()
 
@@ -166,7 +166,10 @@ class SandboxController:
             cleanup.callback(self._publisher.withdraw, container_id)
 
     def _release_endpoint(self, path: Path, endpoint: SandboxEndpoint) -> None:
-        """Remove the endpoint's DNS names and free its addresses, before its sandbox is removed."""
+        """Remove the endpoint's DNS names and free its addresses, before its sandbox is removed.
+
+        Also refreshes the network's permanent addresses.
+        """
         self._names.remove(endpoint)
         self._attachments.release_before_destroy(path, endpoint)
         self.permanent.refresh(endpoint.network_id)
@@ -197,10 +200,11 @@ class SandboxController:
     ) -> SandboxEndpoint:
         """Connect the container to a network; undo everything if one step fails.
 
-        With `record_pending`, the next daemon reverts it unless `clear_pending` was called.
+        Also registers DNS names, updates the published ports' target, and adds docker_gwbridge if
+        needed. With `record_pending`, the next daemon reverts it unless `clear_pending` was called.
 
-        Raises Denied if the container is already connected, and AddressPending for an overlay
-        request without an address, which only the swarm can allocate.
+        Raises the errors of `check_request`, Denied if the container is already connected, and
+        AddressPending for an overlay request without an address, which only the swarm can allocate.
         """
         network = self._table.get(request.network_id)
         endpoints.check_request(network, request)
@@ -253,7 +257,7 @@ class SandboxController:
             self._remove_endpoint(container_id, netns, gw_endpoint)
 
     def _unregister_endpoint(self, netns: Sandbox, endpoint: SandboxEndpoint) -> None:
-        """Drop the endpoint from the sandbox's record and from the DNS names."""
+        """Drop the endpoint from the sandbox's record, its DNS view and the DNS names."""
         netns.endpoints.pop(endpoint.network_id, None)
         self._names.remove(endpoint)
         self._refresh_view(netns)
@@ -282,7 +286,11 @@ class SandboxController:
         self._pending.clear(container_id)
 
     def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
-        """Disconnect the container from a network; return the endpoint. Raises EndpointMissing."""
+        """Disconnect the container from a network; return the endpoint.
+
+        Raises EndpointMissing. Moves its ports and default routes to the remaining endpoints,
+        updates virtual addresses and docker_gwbridge, and clears the pending-endpoint record.
+        """
         network = self._table.get(network_id)
         netns = self._sandboxes.get(container_id)
         if netns is None or network.id not in netns.endpoints:
@@ -405,9 +413,11 @@ class SandboxController:
     def restore(
         self, container_id: str, restored: Sequence[SandboxEndpoint], ports: Sequence[PublishedPort]
     ) -> None:
-        """Re-register a running container. Raises NotFound if its namespace is gone.
+        """Re-register a running container.
 
-        A network that is gone, or couldn't be set up, is skipped.
+        Raises NotFound if its namespace is gone. A network that is gone, or couldn't be set up, is
+        skipped. Also undoes a pending endpoint, and restores the docker_gwbridge endpoint and
+        published ports.
         """
         path = self.get_sandbox_path(container_id)
         if any(end.interface for end in restored) and not namespaces.is_netns(path):

@@ -36,7 +36,11 @@ def rename(endpoint: SandboxEndpoint, container_name: str) -> SandboxEndpoint:
 
 
 def check_request(network: LocalNetwork, request: EndpointRequest) -> None:
-    """Raise InvalidArgument for invalid settings, or Denied for a config-only network."""
+    """Raise InvalidArgument for invalid settings, or Denied for a config-only network.
+
+    One error lists all problems with the aliases, addresses, MAC address, interface name and
+    sysctls.
+    """
     if network.config_only:
         raise Denied("cannot create endpoint on configuration-only network")
     reasons = []
@@ -68,7 +72,10 @@ def check_request(network: LocalNetwork, request: EndpointRequest) -> None:
 
 
 def _check_address(network: LocalNetwork, text: str) -> list[str]:
-    """Return the reasons why an endpoint can't request this IP address in the network."""
+    """Return the reasons why an endpoint can't request this IP address in the network.
+
+    The address must be valid and in a subnet of a user-defined network; it may be in use.
+    """
     try:
         address = parse_address(text)
     except ValueError:
@@ -114,7 +121,7 @@ def choose_interface_name(
 ) -> str:
     """Return the requested interface name, or the lowest free one of eth0, eth1, ...
 
-    Raises Conflict if the requested name is in use.
+    A network option can replace the prefix "eth". Raises Conflict if the requested name is in use.
     """
     requested = request.driver_opts.get(OPTION_IFNAME)
     used = {endpoint.interface for endpoint in endpoints}

@@ -91,7 +91,10 @@ class SubnetAllocator:
         return base + (number - int(base))
 
     def count_addresses(self) -> tuple[int, int]:
-        """Return how many addresses are taken, and how many can still be allocated."""
+        """Return how many addresses are used or reserved, and how many of the range are free.
+
+        The free count is capped at 2**64 - 1.
+        """
         used = self._used | self._reserved
         size = self._range.stop - self._range.start  # may be too much for len()
         free = size - sum(number in self._range for number in used)
@@ -113,8 +116,10 @@ class SubnetAllocator:
 
 
 def _list_reserved(subnet: Net) -> set[int]:
-    """Return the reserved addresses: IPv4's network and broadcast, except in a /31 (RFC 3021), and
-    IPv6's first (RFC 4291, 2.6.1).
+    """Return the subnet's reserved addresses, as integers.
+
+    These are IPv4's network and broadcast, except in a /31 (RFC 3021) or /32, and IPv6's first (RFC
+    4291, 2.6.1), except in a /128.
     """
     first = int(subnet.network_address)
     last = int(subnet.broadcast_address)
@@ -124,6 +129,7 @@ def _list_reserved(subnet: Net) -> set[int]:
 
 
 def find_overlap(subnet: Net, others: Iterable[Net]) -> Net | None:
+    """Return the first of `others` that has the same IP version and overlaps `subnet`, or None."""
     overlapping = (
         other for other in others if other.version == subnet.version and subnet.overlaps(other)
     )
@@ -133,7 +139,8 @@ def find_overlap(subnet: Net, others: Iterable[Net]) -> Net | None:
 def choose_subnet(pools: Sequence[tuple[str, int]], used: Sequence[Net], *, length: int = 0) -> Net:
     """Return the first subnet of the pools (base, prefix length) that overlaps nothing taken.
 
-    A nonzero `length` overrides the pools' prefix length. Raises NotFound if no subnet is free.
+    A nonzero `length` overrides the pools' prefix length, and pools too small for it are skipped.
+    Raises NotFound if no subnet is free.
     """
     spans = sorted(map(_to_int_range, used))
     for base, default_length in pools:
@@ -176,7 +183,10 @@ def find_first_address(subnet: Net, ip_range: Net | None) -> Address:
 
 
 def parse_cidr(text: str) -> Net:
-    """Parse a subnet in CIDR notation (`10.0.0.0/24`), not with a netmask. Raises ValueError."""
+    """Parse a subnet in CIDR notation (`10.0.0.0/24`), not with a netmask.
+
+    Host bits are cleared. Raises ValueError.
+    """
     address, _, length = text.partition("/")
     if not (length.isascii() and length.isdecimal()):
         raise ValueError(f"no CIDR block: {text}")
@@ -224,7 +234,10 @@ def _check_range(text: str, subnet: Net) -> list[str]:
 
 
 def _check_in_subnet(label: str, text: str, subnet: Net, *, name: str = "") -> list[str]:
-    """Return the reasons why the address `text` isn't in the subnet, naming it `label`."""
+    """Return the reasons why the address `text` isn't in the subnet; "" is valid.
+
+    The message has `label`, followed by `name` or else the address.
+    """
     if not text:
         return []
     label = f"{label} {name or text}"
@@ -266,8 +279,9 @@ class NetworkAddresses:
     ) -> str:
         """Allocate the `requested` or a free address, and return it as "10.0.0.2/24".
 
-        Returns "" if the network has no matching pool. Prefers the address that the container
-        `owner` had last. Raises AddressInUse or PoolExhausted.
+        Returns "" if the network has no matching pool. A free address always comes from the first
+        pool of that IP version. Prefers the address that the container `owner` had last. Raises
+        AddressInUse or PoolExhausted.
         """
         pools = [pool for pool in self._pools[network_id] if pool.subnet.version == version]
         for pool in pools:

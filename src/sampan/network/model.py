@@ -235,7 +235,11 @@ class LocalNetwork(Struct, frozen=True):
         return self.driver == BRIDGE and (inhibited or self.is_host_isolated(version))
 
     def needs_gateway(self, version: int) -> bool:
-        """Return whether an address is reserved for a gateway if the user specified none."""
+        """Return whether an address is reserved for a gateway if the user specified none.
+
+        That is false for macvlan and ipvlan, for the gateway mode `isolated`, and for an internal
+        network whose bridge has no address.
+        """
         if self.has_parent:  # the gateway is an external router that only the user knows
             return False
         unused = self.internal and self.is_host_unaddressed(version)
@@ -248,7 +252,7 @@ class LocalNetwork(Struct, frozen=True):
         return tuple(pool for pool in self.pools if enabled[6 if ":" in pool.subnet else 4])
 
     def get_flag(self, option: str, default: bool) -> bool:
-        """Return the boolean value of a driver option."""
+        """Return whether a driver option is "true", "t" or "1", in any case; `default` if empty."""
         text = self.options.get(option, "").lower()
         return default if text == "" else text in {"true", "1", "t"}
 

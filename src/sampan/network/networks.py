@@ -34,6 +34,7 @@ class NetworkTable:
         self._networks = {key: decoder.decode(body) for key, body in self._documents.list_all()}
 
     def all(self) -> list[LocalNetwork]:
+        """Return all networks, oldest first."""
         return sorted(self._networks.values(), key=lambda network: network.created_ns)
 
     def list_with_devices(self) -> Iterable[LocalNetwork]:
@@ -80,7 +81,10 @@ class NetworkTable:
         }
 
     def list_subnets(self, *, exclude_id: str = "") -> list[Net]:
-        """Return the subnets in use by all networks except `exclude_id`."""
+        """Return the subnets in use by all networks except `exclude_id`.
+
+        Config-only networks, isolated copies and disabled IP versions don't count.
+        """
         return [
             ip_network(pool.subnet)
             for network in self._networks.values()

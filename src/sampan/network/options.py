@@ -58,6 +58,7 @@ def check_options(spec: NetworkSpec) -> None:
 
 
 def _check_mtu(text: str | None) -> None:
+    """Raise InvalidArgument unless the MTU is unset, 0, or an integer from 68 to 65535."""
     if text is None:
         return
     if not re.fullmatch(r"[+-]?\d+", text):
@@ -70,7 +71,11 @@ def _check_mtu(text: str | None) -> None:
 
 
 def _check_advertising(options: Mapping[str, str]) -> None:
-    """Refuse options that announce addresses other than once or never."""
+    """Validate the options for announcing addresses.
+
+    Raises InvalidArgument for a non-integer, and Unsupported for any interval or a count other than
+    0 or 1.
+    """
     for option in OPTION_ADVERTISE:
         if option in options and not re.fullmatch(r"[+-]?\d+", options[option]):
             raise InvalidArgument(
@@ -86,6 +91,10 @@ def _check_advertising(options: Mapping[str, str]) -> None:
 
 
 def is_interface_name(text: str) -> bool:
+    """Return whether the text is 1 to 15 visible ASCII characters, none of them forbidden.
+
+    "." and ".." are not valid names.
+    """
     return _INTERFACE_NAME.fullmatch(text) is not None and not _FORBIDDEN_CHARACTERS & set(text)
 
 
@@ -100,6 +109,11 @@ def parse_bool_option(option: str, text: str) -> bool:
 
 
 def _check_bridge(spec: NetworkSpec) -> None:
+    """Validate a bridge's name, booleans, host addresses, trusted interfaces and gateway modes.
+
+    Raises InvalidArgument, also if `default_bridge` is true, and Unsupported for some gateway
+    modes.
+    """
     options = spec.options
     name = options.get(OPTION_BRIDGE_NAME)
     if name and not is_interface_name(name):
@@ -130,6 +144,7 @@ def list_trusted_interfaces(options: Mapping[str, str]) -> tuple[str, ...]:
 
 
 def _check_address(options: Mapping[str, str], option: str, version: int) -> None:
+    """Raise InvalidArgument if the option is set but isn't an IP address of this version."""
     if option not in options:
         return
     try:
@@ -141,6 +156,10 @@ def _check_address(options: Mapping[str, str], option: str, version: int) -> Non
 
 
 def _check_gateway_mode(option: str, mode: str, *, internal: bool) -> None:
+    """Accept "nat", and "isolated" in an internal network.
+
+    Raises Unsupported for "routed" and "nat-unprotected", and InvalidArgument otherwise.
+    """
     if mode in {"routed", "nat-unprotected"}:
         raise Unsupported(f"{option}={mode}: only nat and isolated are supported")
     if mode not in {"nat", "isolated"}:
@@ -152,6 +171,7 @@ def _check_gateway_mode(option: str, mode: str, *, internal: bool) -> None:
 
 
 def _check_macvlan(spec: NetworkSpec) -> None:
+    """Raise InvalidArgument for an invalid macvlan mode or parent."""
     mode = spec.options.get(OPTION_MACVLAN_MODE) or "bridge"
     if mode not in MACVLAN_MODES:
         raise InvalidArgument(
@@ -162,6 +182,7 @@ def _check_macvlan(spec: NetworkSpec) -> None:
 
 
 def _check_ipvlan(spec: NetworkSpec) -> None:
+    """Raise InvalidArgument for an invalid ipvlan mode, flag or parent."""
     mode = spec.options.get(OPTION_IPVLAN_MODE) or "l2"
     if mode not in IPVLAN_MODES:
         raise InvalidArgument(

@@ -76,7 +76,7 @@ def open_parts(
     call: ThreadCall,
     boundary: "RootlessNamespaces | None" = None,
 ) -> NetworkParts:
-    """Create all parts without changing the host. `call` runs a function on this thread."""
+    """Create all parts and load the networks; the host is unchanged. `call` runs on this thread."""
     netlink, nft, watch = _open_sockets(table)
     firewall, publisher = _make_publisher(settings, nft, boundary)
     addresses = NetworkAddresses()
@@ -133,6 +133,10 @@ def open_parts(
 def _make_publisher(
     settings: NetworkSettings, nft: NftTwin, boundary: "RootlessNamespaces | None"
 ) -> tuple[Firewall, PortPublisher]:
+    """Create the firewall and its port publisher; a `NoFirewall` if rules are disabled.
+
+    A rootless engine reserves ports through `boundary`.
+    """
     firewall_class = Firewall if settings.rules else NoFirewall
     firewall = firewall_class(settings.table_name, nft, ipv6=settings.rules6, gated=settings.gated)
     tag = settings.table_name.partition("_")[2]  # the default data root has none

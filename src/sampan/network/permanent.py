@@ -50,7 +50,11 @@ class PermanentAddresses:
         self._reserved.setdefault(network_id, {})
 
     def refresh(self, network_id: str) -> None:
-        """Reconcile an enabled network's reservations and rules with its endpoints."""
+        """Reconcile an enabled network's reservations and rules with its endpoints.
+
+        When no virtual address is left, removes the rules and the marker file, which disables the
+        network.
+        """
         if network_id not in self._reserved:
             return
         endpoints = self._list_endpoints(network_id)
@@ -84,7 +88,10 @@ class PermanentAddresses:
             (self._marker_dir / network_id).unlink(missing_ok=True)
 
     def _reserve(self, network_id: str, endpoints: Mapping[str, SandboxEndpoint]) -> dict[str, str]:
-        """Reserve and return the endpoints' virtual addresses, and release unused ones."""
+        """Reserve the endpoints' virtual and former addresses; return their containers by address.
+
+        Releases earlier reservations that are no longer virtual, former or real addresses.
+        """
         reserved = {
             address: endpoint.container_name
             for endpoint in endpoints.values()
@@ -105,7 +112,7 @@ class PermanentAddresses:
         return reserved
 
     def leave(self, container_id: str, network_id: str) -> None:
-        """Remove the network's rules from a sandbox that has left it."""
+        """Remove the network's rules from a sandbox that has left it, and refresh the network."""
         self._rules.leave(container_id, self._root / container_id, network_id)
         self.refresh(network_id)
 

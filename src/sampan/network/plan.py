@@ -42,7 +42,10 @@ _LINK_LOCAL = ip_network("fe80::/64")
 
 
 def check_spec(spec: NetworkSpec) -> None:
-    """Raise an error for a request that is invalid regardless of other networks."""
+    """Raise an error for a request that is invalid regardless of other networks.
+
+    Checks the name, driver, IPAM driver, options and pools, and that an IP version is enabled.
+    """
     check_name(spec.name)
     _check_driver(spec.driver)
     if spec.ipam_driver not in {"", "default"}:
@@ -54,7 +57,11 @@ def check_spec(spec: NetworkSpec) -> None:
 
 
 def check_name(name: str) -> None:
-    """Refuse a new network's name if it is empty, too long or predefined."""
+    """Validate a new network's name.
+
+    Raises InvalidArgument if it is blank, too long, `container` or `container:...`, and Denied if
+    it is predefined or "default".
+    """
     if not name.strip():
         raise InvalidArgument("invalid network name: name is empty")
     if len(name) > _MAX_NAME_LENGTH:
@@ -66,7 +73,10 @@ def check_name(name: str) -> None:
 
 
 def _check_driver(driver: str) -> None:
-    """Refuse any driver for a new local network but bridge, macvlan and ipvlan."""
+    """Refuse any driver for a new local network but bridge, macvlan and ipvlan.
+
+    Raises Unavailable for overlay, Denied for host and null, and NotFound for an unknown driver.
+    """
     if driver == "overlay":
         raise Unavailable(
             'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join"'
@@ -96,7 +106,11 @@ def check_pools(spec: NetworkSpec) -> None:
 
 
 def _check_ipv6(pool: Pool) -> str:
-    """Return why the pool's IPv6 subnet can't be a bridge's; "" if it can."""
+    """Return why a bridge can't have the pool's IPv6 subnet; "" if it can, or if it isn't IPv6.
+
+    IPv4-mapped and multicast subnets are refused, as is any overlap with fe80::/64 except that
+    subnet itself.
+    """
     subnet = ip_network(pool.subnet) if pool.subnet else None
     if not isinstance(subnet, IPv6Network):
         return ""
@@ -120,9 +134,9 @@ def plan_network(
 ) -> LocalNetwork:
     """Validate a request and return the network's record, with a new id and complete pools.
 
-    `bridges` maps existing bridge
-    names to network ids. Raises Denied for an overlapping subnet or a used bridge name, NotFound if
-    no subnet is free, and the errors of `check_spec`.
+    An enabled IP version without a subnet gets a free one. `bridges` maps existing bridge names to
+    network ids. Raises Denied for a used bridge name or an overlap with another network (except for
+    an isolated copy), NotFound if no subnet is free, and the errors of `check_spec`.
     """
     check_spec(spec)
     identifier = random_id()
@@ -176,13 +190,18 @@ def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], used: Seque
 
 
 def _add_gateway(network: LocalNetwork, pool: Pool) -> Pool:
+    """Return the completed pool, with a default gateway only if the network needs one."""
     return complete_pool(
         pool, choose_gateway=network.needs_gateway(ip_network(pool.subnet).version)
     )
 
 
 def _choose_device(spec: NetworkSpec, identifier: str, used: Mapping[str, str]) -> str:
-    """Return the name of the network's bridge or parent. Raises Denied for a bridge in use."""
+    """Return the name of the network's bridge or parent.
+
+    Raises Denied for a bridge in use. Without the option that names it, a bridge is `br-<short
+    ID>`, and a parent is a dummy interface.
+    """
     if spec.driver in {MACVLAN, IPVLAN}:
         return spec.options.get(OPTION_PARENT) or make_dummy_parent_name(
             spec.driver, shorten_id(identifier)
@@ -199,7 +218,7 @@ def _choose_device(spec: NetworkSpec, identifier: str, used: Mapping[str, str]) 
 def can_share_parent(network: LocalNetwork, other: LocalNetwork) -> bool:
     """Return whether two networks can have the same parent interface.
 
-    They need the same driver and ipvlan mode, and neither may use passthru.
+    They need the same driver, ipvlan mode and ipvlan flag, and neither may use passthru.
     """
     if network.driver != other.driver:
         return False
@@ -218,8 +237,9 @@ def can_share_parent(network: LocalNetwork, other: LocalNetwork) -> bool:
 
 
 def complete_pool(pool: Pool, *, choose_gateway: bool = True) -> Pool:
-    """Return the pool with its gateway: the requested one or, with `choose_gateway`, the first
-    address.
+    """Return the pool with its gateway: the requested one or, with `choose_gateway`, the first IP.
+
+    Raises Internal if the gateway or an auxiliary address is reserved or used twice.
     """
     subnet = ip_network(pool.subnet)
     ip_range = ip_network(pool.ip_range) if pool.ip_range else None
@@ -243,7 +263,10 @@ def _reserve(addresses: SubnetAllocator, address: str, label: str) -> None:
 
 
 def make_local_ipv6_subnet(length: int = 64) -> Net:
-    """Return the first subnet of a random unique local /48 (RFC 4193)."""
+    """Return the first subnet of a random unique local /48 (RFC 4193).
+
+    Raises NotFound if `length` is below 48.
+    """
     if length < _ULA_PREFIX_LENGTH:
         raise NotFound(
             "could not find an available, non-overlapping IPv6 address pool among the defaults to"

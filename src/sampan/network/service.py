@@ -124,6 +124,10 @@ class NodeNetworking:
         parts.repairs.start()
 
     def _open(self) -> NetworkParts:
+        """Create the parts; a rootless engine first enters its namespace and awaits the keeper.
+
+        Missing egress is logged and added to `warnings`.
+        """
         if self._rootless:
             self._rootless.enter()
             if problem := self._rootless.ports.wait_for_keeper():
@@ -164,6 +168,7 @@ class NodeNetworking:
         return await self._call(self._create, spec)
 
     def _create(self, spec: NetworkSpec) -> LocalNetwork:
+        """Store a config-only network, or create a real one, applying any `config_from`."""
         if spec.config_only:
             if self._table.find_by_name(spec.name):
                 raise AlreadyExists(f"network with name {spec.name} already exists")
@@ -186,6 +191,7 @@ class NodeNetworking:
         return await self._call(self._remove, identifier)
 
     def _remove(self, identifier: str) -> LocalNetwork:
+        """Remove and return a network; raise Denied for a config-only one that others use."""
         network = self._table.get(identifier)
         if not network.config_only:
             return self._controller.remove_network(identifier)
@@ -206,7 +212,11 @@ class NodeNetworking:
         return await self._call(self._parts.addresses.count_addresses, network_id)
 
     def list_host_gateways(self) -> tuple[str, ...]:
-        """Return the host's addresses for containers of the default network, IPv4 first."""
+        """Return the host's addresses for containers of the default network, IPv4 first.
+
+        Precedence: `host_gateway_ips`, a rootless engine's host address, the default bridge's
+        gateways.
+        """
         if self._settings.host_gateway_ips:
             return self._settings.host_gateway_ips
         if self._rootless and (address := self._rootless.find_host_address()):
@@ -231,7 +241,10 @@ class NodeNetworking:
         return await self._call(self._controller.create_sandbox, container_id, factory)
 
     async def _reset_resolver(self, container_id: str, sandbox: NewSandbox) -> None:
-        """Stop the container's old DNS server, and store the settings for its next one."""
+        """Stop the container's old DNS server, and store the settings for its next one.
+
+        Without its own servers, the container uses the daemon's.
+        """
         await self._resolvers.stop(container_id)
         servers = tuple(sandbox.dns) or self._settings.names.servers
         self._resolvers.configure(
@@ -254,6 +267,7 @@ class NodeNetworking:
             self.attacher.notify_left(container_id)
 
     def _destroy_sandbox(self, container_id: str) -> None:
+        """Remove the container's link rules, then its sandbox even if that fails."""
         try:
             self._link_rules.forget(container_id)
         finally:
@@ -410,6 +424,7 @@ class NodeNetworking:
         return ports
 
     async def unpublish(self, container_id: str) -> None:
+        """Stop the container's relays, and withdraw all of its published ports."""
         await self._relays.stop(container_id)
         await self._call(self._parts.publisher.withdraw, container_id)
 
@@ -424,7 +439,11 @@ class NodeNetworking:
         dns: Sequence[str] = (),
         sees_rules: bool = False,
     ) -> None:
-        """Re-register a running container. Raises NotFound if its namespace is gone."""
+        """Re-register a running container.
+
+        Raises NotFound if its namespace is gone. Its relays start now, and its DNS server in
+        `finish_restore`.
+        """
         await self._call(self._controller.restore, container_id, endpoints, ports)
         servers = tuple(dns) or self._settings.names.servers
         dns_settings = ResolverSettings(servers, visible=sees_rules, restored=True)

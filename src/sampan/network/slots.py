@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 
 def count_slots(divisor: int) -> int:
-    """Return the limit of open files, divided by `divisor`."""
+    """Return the soft limit of open files divided by `divisor`, at least 1."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return max(soft // divisor, 1)
 
@@ -32,4 +32,5 @@ class SocketSlots:
             callback()
 
     def call_when_free(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once at the next `release`, even if a slot is free now."""
         self._waiting.append(callback)

@@ -16,7 +16,11 @@ from sampan.network.plan import check_name, check_pools
 
 
 def plan_template(spec: NetworkSpec, *, created_ns: int) -> LocalNetwork:
-    """Return the record of a `--config-only` network. Raises Denied for invalid options."""
+    """Return the record of a `--config-only` network, without the pools that have no subnet.
+
+    Raises Denied for `config_from`, `ingress`, `internal` or `attachable`, and the errors of
+    `check_name` and `check_pools`.
+    """
     if spec.config_from:
         raise Denied("a configuration network cannot depend on another configuration network")
     if spec.ingress or spec.internal or spec.attachable:

@@ -34,7 +34,10 @@ def derive_state(
     removing: bool,
     dead: bool,
 ) -> ContainerState:
-    """Return a container's state from the fields of its record."""
+    """Return a container's state from the fields of its record.
+
+    `dead`, `removing` and `restarting` take precedence over a running process, in that order.
+    """
     if dead:
         return ContainerState.DEAD
     if removing:

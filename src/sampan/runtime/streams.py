@@ -20,7 +20,10 @@ class TaskStream:
         self._closed = False
 
     async def read(self, limit: int = READ_BYTES) -> bytes:
-        """Return the next output (8-byte frames unless there's a terminal); b"" at the end."""
+        """Return the next output (8-byte frames unless there's a terminal).
+
+        Returns b"" at the end, after `aclose`, and on a socket error.
+        """
         if self._closed:
             return b""
         self._reading = True

@@ -126,7 +126,10 @@ def list_warnings(ids: IdMap) -> list[str]:
 
 
 def _map_range(text: str, first: int, last: int) -> IdMap:
-    """Map container ids from 0 onto the host's ids `first` to `last`; `text` is for errors."""
+    """Map container ids from 0 onto the host's ids `first` to `last`; `text` is for errors.
+
+    Raises InvalidArgument if the range is empty, includes 0 or exceeds the highest ID.
+    """
     if not 0 < first <= last <= _MAX_ID:
         raise InvalidArgument(f"userns-remap: {text} is not a range of user IDs above 0")
     ranges = (IdRange(0, first, last - first + 1),)
@@ -146,7 +149,10 @@ def _ensure_default_user(make_user: MakeUser, etc: Path) -> list[str]:
 
 
 def _list_user_names(text: str) -> list[str]:
-    """Return the user's name and number, either of which may appear in /etc/subuid."""
+    """Return the user's name and number, either of which may appear in /etc/subuid.
+
+    For a UID without an account, returns only the number. Raises NoSuchAccount for an unknown name.
+    """
     try:
         user = pwd.getpwuid(int(text)) if text.isdecimal() else pwd.getpwnam(text)
     except (KeyError, OverflowError):
@@ -157,7 +163,7 @@ def _list_user_names(text: str) -> list[str]:
 
 
 def _list_group_names(text: str) -> list[str]:
-    """Return the name and the number of the host's group that `text` names or numbers."""
+    """Return the name and number of a host group, given either. Raises NoSuchAccount."""
     try:
         group = grp.getgrgid(int(text)) if text.isdecimal() else grp.getgrnam(text)
     except (KeyError, OverflowError):
@@ -166,7 +172,10 @@ def _list_group_names(text: str) -> list[str]:
 
 
 def _read_ranges(file: Path, owners: Sequence[Sequence[str]]) -> tuple[IdRange, ...]:
-    """Return the ranges of the first owner that has any; each owner has several names."""
+    """Return the ranges of the first owner that has any; each owner has several names.
+
+    The ranges map consecutive container IDs from 0. Raises NoSubordinateIds if no owner has any.
+    """
     rows = _read_rows(file)
     for names in owners:
         ranges: list[IdRange] = []
@@ -180,7 +189,10 @@ def _read_ranges(file: Path, owners: Sequence[Sequence[str]]) -> tuple[IdRange, 
 
 
 def _read_rows(file: Path) -> list[tuple[str, int, int]]:
-    """Return (name, first, count) for each line; skip malformed lines, as other programs do."""
+    """Return (name, first, count) for each line; skip malformed lines, as other programs do.
+
+    Empty ranges are skipped too, and a missing file has no rows.
+    """
     try:
         text = file.read_text("utf-8-sig", errors="replace")
     except FileNotFoundError:
@@ -194,7 +206,7 @@ def _read_rows(file: Path) -> list[tuple[str, int, int]]:
 
 
 def _find_first_free(rows: Sequence[tuple[str, int, int]]) -> int:
-    """Return the first id above all ranges."""
+    """Return the first id above all ranges, at least `FIRST_SUBORDINATE_ID`."""
     return max([FIRST_SUBORDINATE_ID, *(start + count for _, start, count in rows)])
 
 

@@ -203,7 +203,10 @@ class ContainerTask:
         await self.delete()
 
     async def _await_cancelled_launch(self) -> None:
-        """Wait for the result of a launch whose caller was cancelled."""
+        """Wait for the result of a cancelled launch, and adopt the process if it started.
+
+        Marks the monitor as stuck if it is gone or times out.
+        """
         self._is_launch_cancelled = False
         try:
             async with asyncio.timeout(CANCELLED_LAUNCH_TIMEOUT_S):
@@ -273,6 +276,10 @@ class ContainerTask:
             return await self._exec(spec)
 
     async def _exec(self, spec: ExecSpec) -> ExecTask:
+        """Start an exec on a new monitor connection, which becomes its stream; track its exit.
+
+        With crun and a `terminal_owner`, prepares a separate runtime root for that user.
+        """
         await self.control.wait_until_responsive()
         sock = await connect(self.spec.state_dir)
         exit_code: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -315,6 +322,10 @@ class ContainerTask:
     # -- monitor events
 
     def _on_event(self, event: dict[str, Any]) -> None:
+        """Apply a monitor event: readiness, the container's or an exec's exit, OOM, or cleanup.
+
+        Errors that the monitor reports are only logged, and unknown events are ignored.
+        """
         match event["event"]:
             case "ready":
                 _set_result_once(self._ready, None)
@@ -335,7 +346,11 @@ class ContainerTask:
                     _set_result_once(future, event["code"])
 
     def _on_lost(self) -> None:
-        """Handle a closed control connection: recover if the container should be running."""
+        """Handle a closed control connection: recover if the container should be running.
+
+        Otherwise marks the monitor as gone and pending execs as killed. A pending `await_ready`
+        fails.
+        """
         if not self._ready.done():
             self._ready.set_exception(MonitorGone("the monitor ended"))
             self._ready.exception()  # mark as retrieved; an adopted task never awaits it
@@ -364,7 +379,10 @@ class ContainerTask:
             await self._kill_orphan()
 
     async def _reconnect(self) -> bool:
-        """Connect to the monitor again; return False if it is gone."""
+        """Reconnect to the monitor and resync in the background; return False if it is gone.
+
+        Returns True without reconnecting if the task was detached meanwhile.
+        """
         try:
             sock = await connect(self.spec.state_dir)
         except MonitorGone:
@@ -392,7 +410,10 @@ class ContainerTask:
             await self._kill_orphan()
 
     async def _kill_orphan(self) -> None:
-        """Kill a container whose monitor is gone, and record its exit unless a record exists."""
+        """Kill a container whose monitor is gone, and record its exit unless a record exists.
+
+        Also deletes the runtime state, reports pending execs as killed, and wakes all waiters.
+        """
         log.error(fields("monitor gone, killing its container", id=self.id, pid=self.pid))
         recorded = read_exit(self.spec)
         if recorded is None:

@@ -101,7 +101,11 @@ class TaskService:
         self._warmer.expect_migrations()
 
     async def create(self, spec: ContainerTaskSpec) -> ContainerTask:
-        """Start a monitor for `spec` and wait until it listens; nothing is launched yet."""
+        """Start a monitor for `spec` and wait until it listens; nothing is launched yet.
+
+        On failure, clears the state directory except for the bundle. Raises Internal if the monitor
+        fails to start.
+        """
         task = await self.spawn_monitor(spec)
         try:
             await task.await_ready()
@@ -112,7 +116,11 @@ class TaskService:
         return task
 
     async def spawn_monitor(self, spec: ContainerTaskSpec) -> ContainerTask:
-        """Start a monitor for `spec`; the caller waits with the task's `await_ready`."""
+        """Start a monitor for `spec`; the caller waits with the task's `await_ready`.
+
+        Prepares the state directory, and clears it on failure. Starts the log sender for a remote
+        log driver.
+        """
         self.warm_up()
         if isinstance(spec.log, RemoteLog):
             self._log_sender.ensure_running()
@@ -165,7 +173,11 @@ class TaskService:
             shutil.rmtree(spec.state_dir, ignore_errors=True)
 
     async def _reconnect(self, spec: ContainerTaskSpec) -> ContainerTask | None:
-        """Return the running task; None if its monitor is gone or nothing runs."""
+        """Return the running task; None if its monitor is gone or nothing runs.
+
+        If nothing runs, first waits for the monitor's cleanup. An unresponsive monitor is killed
+        unless its container runs.
+        """
         try:
             sock = await connect(spec.state_dir)
         except MonitorGone:
@@ -192,7 +204,7 @@ class TaskService:
         self, spec: ContainerTaskSpec, pending_state: "asyncio.Task[dict[str, Any]]"
     ) -> bool:
         """Return whether the monitor responds in time; timeouts use up a shared budget."""
-        # So it can be adopted anyway.
+        # A running container can be adopted without a response, so its minimum wait is shorter.
         is_running = (spec.state_dir / runningfile.RUNNING_FILE_NAME).exists()
         timeout_s = max(
             self._adopt_budget_s, MIN_ADOPT_TIMEOUT_S if is_running else LAUNCH_RESULT_TIMEOUT_S
@@ -301,7 +313,10 @@ class _BundleConfig(msgspec.Struct):
 
 
 def _restore_cgroup(spec: ContainerTaskSpec) -> ContainerTaskSpec:
-    """Return the spec with the cgroup from its bundle; the settings may have changed since."""
+    """Return the spec with the cgroup from its bundle; the settings may have changed since.
+
+    Returns the spec unchanged if config.json is unreadable.
+    """
     try:
         config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_BundleConfig)
     except (OSError, msgspec.DecodeError):  # never written, or torn by a power failure
@@ -310,7 +325,7 @@ def _restore_cgroup(spec: ContainerTaskSpec) -> ContainerTaskSpec:
 
 
 def _clear_state_dir(spec: ContainerTaskSpec) -> None:
-    """Remove an earlier run's files; the new bundle may be in the same directory."""
+    """Remove everything in the state directory except the bundle."""
     for path in spec.state_dir.iterdir():
         if path == spec.bundle:
             continue
@@ -323,6 +338,7 @@ def _clear_state_dir(spec: ContainerTaskSpec) -> None:
 def _render_log_settings(
     target: LogTarget | RemoteLog | None, queue: Path
 ) -> dict[str, Any] | None:
+    """Return the `log` member of task.json; only a remote log driver uses `queue`."""
     if target is None:
         return None
     if isinstance(target, RemoteLog):

@@ -105,7 +105,10 @@ def parse_root(certificate: str, key: str) -> KeyPair:
 
 
 def cross_sign(root: KeyPair, other_certificate: bytes) -> bytes:
-    """Sign another root as an intermediate, so that trusting `root` covers its certificates."""
+    """Sign another root as an intermediate, so that trusting `root` covers its certificates.
+
+    The resulting PEM certificate is valid only while both roots are.
+    """
     issuer = x509.load_pem_x509_certificate(root.certificate)
     other = x509.load_pem_x509_certificate(other_certificate)
     builder = (
@@ -277,7 +280,11 @@ def is_signed_by(certificate: bytes, root_certificate: bytes) -> bool:
 
 
 def choose_renewal_time(certificate: bytes, rng: random.Random, issued_s: int = 0) -> datetime:
-    """Return a random time between 50% and 80% of the certificate's lifetime."""
+    """Return a random time between 50% and 80% of the certificate's lifetime.
+
+    The lifetime counts from `issued_s` (Unix time) or from the start of validity plus `CLOCK_SKEW`,
+    whichever is later.
+    """
     parsed = x509.load_pem_x509_certificate(certificate)
     not_before = max(
         parsed.not_valid_before_utc + CLOCK_SKEW, datetime.fromtimestamp(issued_s, UTC)
@@ -318,6 +325,7 @@ def _make_sans(identity: NodeSubject, addresses: tuple[str, ...]) -> x509.Subjec
 
 
 def _make_authority_id(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+    """Return the issuer's subject key identifier as an authority ID, or derive one from its key."""
     try:
         extension = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     except x509.ExtensionNotFound:
@@ -328,6 +336,7 @@ def _make_authority_id(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
 
 
 def _make_usage(*, signs_certificates: bool) -> x509.KeyUsage:
+    """Return the key usage: digital signatures, and optionally certificate and CRL signing."""
     return x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=signs_certificates,

@@ -27,7 +27,7 @@ async def run_until_first(*awaitables: Awaitable[object]) -> int:
 
 
 async def split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the complete lines of a stream, however long, without newlines."""
+    """Yield a stream's lines, however long, without newlines; drop an unterminated last one."""
     partial_line: list[bytes] = []
     async for chunk in chunks:
         first, *lines = chunk.split(b"\n")

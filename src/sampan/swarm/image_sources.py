@@ -58,7 +58,11 @@ GET_ALLOWED_IMAGE = PeerMethod("/images/allowed", ImageQuery, str)
 
 
 def find_sources(tables: Tables, task: Task) -> ImageSourceList:
-    """Return some nodes that have the task's image, or the node that fetches it first."""
+    """Return up to `MAX_SOURCES` random other nodes that have the task's image.
+
+    Without any, returns the node of the oldest task that is fetching it, with `soon`. The list is
+    empty if that is the task's own node, or no task is fetching it.
+    """
     holders: dict[str, ImageHolder] = {}
     pullers: list[tuple[int, str, ImageHolder]] = []
     for other, source in _list_holders(tables, task):
@@ -77,7 +81,11 @@ def find_sources(tables: Tables, task: Task) -> ImageSourceList:
 
 
 def _list_holders(tables: Tables, task: Task) -> Iterator[tuple[Task, ImageHolder]]:
-    """Yield the tasks with the same image, `task` included, whose nodes can serve images."""
+    """Yield the tasks with the same image, `task` included, whose nodes can serve images.
+
+    For a tag, only the same service and spec version count; for a digest, also services with the
+    same credentials or none. The node must not be down, and needs an exchange address.
+    """
     image = get_container_spec(task).Image
     is_pinned = parse_reference(image).digest is not None
     own_auth = _get_auth(tables, task)
@@ -103,7 +111,7 @@ def _has_image(task: Task) -> bool:
 
 
 def check_private_access(tables: Tables, task: Task) -> None:
-    """Raise Denied if other services have credentials for the image and this one's differ."""
+    """Raise Denied if services have credentials for the image, but none equal the task's."""
     image = get_container_spec(task).Image
     task_auth = _get_auth(tables, task)
     image_auths = {
@@ -140,7 +148,11 @@ class ImageSources:
         )
 
     def get_allowed_image(self, source_id: str, query: ImageQuery) -> str:
-        """Return the image that `query.node` may fetch from the caller. Raises Denied."""
+        """Return the image that `query.node` may fetch from the caller.
+
+        Raises Denied unless that node has the task, the task is still desired, and the caller has a
+        task with the same image.
+        """
         try:
             task = get_task_on(self._store.tables, query.node, query.task)
         except ObjectMissing as error:

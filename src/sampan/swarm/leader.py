@@ -80,7 +80,7 @@ class ComponentSupervisor:
                 task.cancel()
 
     def find_stalled(self) -> str:
-        """Return the name of a component that makes no progress, or ""."""
+        """Return the class name of a reconciler stalled for over `STALL_TIMEOUT_NS`, or ""."""
         for component in self._components:
             if isinstance(component, Reconciler) and component.stalled_ns > STALL_TIMEOUT_NS:
                 return type(component).__name__
@@ -88,7 +88,7 @@ class ComponentSupervisor:
 
 
 async def _run_with_restarts(component: SwarmComponent, name: str) -> None:
-    """Run the component until it returns, restarting it after each failure."""
+    """Run the component until it returns; log each failure, and restart it after a delay."""
     while True:
         try:
             await component.run()

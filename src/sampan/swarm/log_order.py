@@ -9,7 +9,10 @@ LogBatchStream = AsyncGenerator[Sequence[TaskLogLine], None]
 
 
 async def merge_by_time(streams: Sequence[LogBatchStream]) -> LogBatchStream:
-    """Merge sorted streams, buffering only one batch of each. Closes the streams."""
+    """Merge sorted streams, buffering only one batch of each.
+
+    Closes the streams. An empty batch ends its stream.
+    """
     async with AsyncExitStack() as stack:
         buffers: dict[LogBatchStream, list[TaskLogLine]] = {}
         for stream in streams:

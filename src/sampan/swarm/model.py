@@ -88,6 +88,7 @@ class Cluster(Object, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def unique_name(self) -> str | None:
+        """Return the spec's name, or "default"."""
         return self.spec.Name or "default"
 
     @property
@@ -318,7 +319,10 @@ class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def name(self) -> str:
-        """Return the task's name, which is also its container's."""
+        """Return `service.slot.id`, which is also the container's name.
+
+        Without a slot, the node's id takes its place. A task without a service has just its id.
+        """
         slot_or_node = str(self.api_slot) if self.api_slot else self.node_id
         return f"{self.service_name}.{slot_or_node}.{self.id}" if self.service_name else self.id
 

@@ -40,7 +40,10 @@ class NetworkIndex:
         return touched
 
     def _add(self, item: Object) -> Iterable[str]:
-        """Add the object to the index, and return the ids of the networks that it affects."""
+        """Add the object to the index, and return the ids of the networks that it affects.
+
+        A task that is not on a node is skipped, and affects none.
+        """
         if isinstance(item, Task):
             network_ids = (
                 [network_id.network_id for network_id in item.networks] if is_on_node(item) else []
@@ -65,6 +68,7 @@ class NetworkIndex:
         return network_ids
 
     def _list_networks_on(self, node_id: str) -> Iterator[str]:
+        """Yield the network ids of all the node's tasks, including ended ones, with repeats."""
         for task in self._tables.list_node_tasks(node_id):
             yield from _list_networks(task)
 
@@ -101,6 +105,7 @@ def _extract_relevant(item: Object) -> object:
 
 
 def _list_networks(item: Object) -> Iterable[str]:
+    """Return the network ids of a task's or node's addresses, a service's VIPs, or a network."""
     if isinstance(item, Task):
         return [attachment.network_id for attachment in item.networks]
     if isinstance(item, Node):

@@ -51,7 +51,10 @@ class NetworkStates:
         return frozenset(touched)
 
     def list_for_node(self, node_id: str) -> tuple[OverlayState, ...]:
-        """Return the states of the networks that a node uses, ordered by id."""
+        """Return the states of the allocated overlays that a node uses, ordered by id.
+
+        Those are its tasks' networks, and ingress; only ingress has a `node_address`.
+        """
         node = self._tables.find(Node, node_id)
         addresses = {
             network_id: address
@@ -120,6 +123,10 @@ class NetworkStates:
         return state
 
     def _compute(self, network: Network) -> OverlayState:
+        """Build a network's state: peers, services, task names and, if encrypted, WireGuard keys.
+
+        The ingress network has no services or task names.
+        """
         network_tasks = sorted(
             self._index.tasks.get(network.id, {}).values(), key=lambda task: task.id
         )
@@ -171,6 +178,11 @@ class NetworkStates:
     def _list_services(
         self, network: Network, network_tasks: list[Task]
     ) -> Iterator[OverlayService]:
+        """Yield the services with a VIP or a task in the network, sorted by name.
+
+        Aliases come from both the spec and the tasks. Backends are the serving tasks on nodes that
+        aren't down.
+        """
         backends: dict[str, list[Task]] = {}
         aliases: dict[str, set[str]] = {}
         names: dict[str, str] = {}
@@ -196,6 +208,7 @@ class NetworkStates:
             )
 
     def _list_task_names(self, network_id: str, network_tasks: list[Task]) -> Iterator[OverlayName]:
+        """Yield the backends' addresses with a task's name, or a plain container's aliases."""
         for task in network_tasks:
             address = find_address(task.networks, network_id)
             if not address or not self._is_backend(task):
@@ -206,7 +219,7 @@ class NetworkStates:
                 yield OverlayName(names=names, address=address, address6=address6)
 
     def _is_backend(self, task: Task) -> bool:
-        """Return whether requests may be routed to the task."""
+        """Return whether the task is serving, and its node isn't known to be down."""
         node = self._tables.find(Node, task.node_id)
         return is_serving(task) and (node is None or node.status.state != NodeState.DOWN)
 
@@ -247,10 +260,12 @@ def _map_by_vtep(nodes: Iterable[Node]) -> dict[str, Node]:
 def _list_addresses(
     tasks: Iterable[Task], network_id: str, *, ipv6: bool = False
 ) -> tuple[str, ...]:
+    """Return the tasks' addresses in the network without prefix lengths, skipping missing ones."""
     return tuple(filter(None, (find_address(t.networks, network_id, ipv6=ipv6) for t in tasks)))
 
 
 def is_encrypted(network: Network) -> bool:
+    """Return whether the network has the option `encrypted`, whatever its value."""
     return OPTION_ENCRYPTED in network.options
 
 

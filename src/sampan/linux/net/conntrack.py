@@ -114,7 +114,10 @@ def _dump(channel: Netlink, family: socket.AddressFamily, selector: bytes) -> li
 
 
 def _delete(channel: Netlink, family: socket.AddressFamily, selector: bytes) -> bool:
-    """Delete one flow, or all that match a filter. Return False if the kernel can't filter."""
+    """Delete one flow, or all that match a filter; return False if the kernel can't filter.
+
+    A missing flow counts as deleted. Raises NetlinkError for other failures.
+    """
     try:
         channel.execute(_make_request(family, _DELETE, ACK, selector))
     except NetlinkError as error:

@@ -32,11 +32,13 @@ def list_tcp_listeners(pid: int) -> list[ListeningSocket]:
 
 
 def _summarize(listener: TcpListener) -> ListeningSocket:
+    """Convert a listener; an IPv4-mapped loopback address counts as loopback."""
     address = getattr(listener.address, "ipv4_mapped", None) or listener.address
     return ListeningSocket(listener.port, listener.inode, address.is_loopback)
 
 
 def _read_from_proc(pid: int) -> list[ListeningSocket]:
+    """Return the IPv4 and IPv6 listeners in /proc/PID/net, skipping unreadable tables."""
     directory = Path(f"/proc/{pid}/net")
     sockets: list[ListeningSocket] = []
     for version in ("", "6"):
@@ -49,6 +51,7 @@ def _read_from_proc(pid: int) -> list[ListeningSocket]:
 
 
 def _read_table(path: Path) -> Iterator[ListeningSocket]:
+    """Yield the listeners of a /proc/net/tcp file, stopping at the first other socket."""
     with path.open() as lines:
         lines.readline()  # the headings
         for columns in map(str.split, lines):

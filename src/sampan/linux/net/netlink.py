@@ -29,9 +29,10 @@ MAX_DUMP_ATTEMPTS = 10  # after that, an interrupted dump is accepted as it is
 
 
 def query_socket(sock: socket.socket, request: Request, sequence: int) -> list[bytes]:
-    """Send a request and return the bodies of its responses. Raises NetlinkError.
+    """Send a request and return the bodies of its responses.
 
-    A dump is repeated if the kernel says that its table changed meanwhile.
+    Raises NetlinkError. If the kernel's table changed during a dump, the dump is repeated; after
+    `MAX_DUMP_ATTEMPTS`, the last result is returned.
     """
     for _ in range(MAX_DUMP_ATTEMPTS):
         sock.send(request.pack(sequence))
@@ -46,7 +47,10 @@ def query_socket(sock: socket.socket, request: Request, sequence: int) -> list[b
 def _read_responses(
     sock: socket.socket, request_sequence: int, *, is_dump: bool
 ) -> tuple[list[bytes], bool]:
-    """Read the replies to `request_sequence`, and whether a dump was interrupted."""
+    """Return the reply bodies for `request_sequence`, and whether a dump was interrupted.
+
+    Skips other sequence numbers. Raises NetlinkError for an error or a bare acknowledgement.
+    """
     responses: list[bytes] = []
     is_interrupted = False
     while is_dump or not responses:
@@ -121,6 +125,7 @@ class Netlink:
         return self._find(rtmessages.get_link(index=index)) if index else None
 
     def _find(self, request: Request) -> rtmessages.NetlinkLink | None:
+        """Return the link that the request selects; None on ENODEV, else raise NetlinkError."""
         try:
             return rtmessages.parse_link(self.query(request)[0])
         except NetlinkError as error:

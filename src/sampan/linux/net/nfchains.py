@@ -160,6 +160,7 @@ def delete_table(family: str, name: str) -> NftMessage:
 
 
 def add_chain(chain: Chain) -> NftMessage:
+    """Return the message that adds a chain without a hook, unless it exists."""
     return NftMessage(nf.NEW_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3), CREATE)
 
 
@@ -190,7 +191,7 @@ def delete_rule(chain: Chain, handle: int) -> NftMessage:
 
 
 def accept_interface(chain: Chain, key: str, name: str) -> NftMessage:
-    """Return the message for a rule that accepts packets by "iifname" or "oifname"."""
+    """Return the message that appends a counted accept rule for an "iifname" or "oifname"."""
     match = (
         nf.load_meta(_META_KEYS[key]),
         nf.compare_register(name.encode().ljust(_NAME_BYTES, b"\0")),
@@ -199,14 +200,17 @@ def accept_interface(chain: Chain, key: str, name: str) -> NftMessage:
 
 
 def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> NftMessage:
-    """Return the message for a rule that jumps to the chain `target` if all of `match` holds."""
+    """Return the message for a counted rule that jumps to `target` if all of `match` holds.
+
+    The rule is appended, or inserted before the handle `before`.
+    """
     return add_rule(
         chain, *match, nf.make_expression("counter"), nf.make_verdict(JUMP, target), before=before
     )
 
 
 def add_rule(chain: Chain, *expressions: bytes, before: int = 0) -> NftMessage:
-    """Build the message that adds a rule of these expressions, before the handle `before`."""
+    """Build the message that appends a rule, or inserts it before the handle `before`."""
     return nf.make_rule(
         nf.FAMILIES[chain.family], chain.table, chain.name, *expressions, before=before
     )

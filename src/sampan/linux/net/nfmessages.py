@@ -92,7 +92,10 @@ def commit(changes: Sequence[NftMessage], channel: socket.socket | None = None) 
 
 
 def _send_batch(channel: socket.socket, batch: bytes, last_sequence: int) -> None:
-    """Send a batch and wait until the change numbered `last_sequence` is acknowledged."""
+    """Send a batch and wait until the change numbered `last_sequence` is acknowledged.
+
+    Raises NetlinkError at the first rejected change.
+    """
     channel.send(batch)
     while True:
         for kind, _, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
@@ -106,7 +109,7 @@ def _send_batch(channel: socket.socket, batch: bytes, last_sequence: int) -> Non
 
 
 def dump(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
-    """Dump all objects of a kind, and return family and attributes of each."""
+    """Return the family and packed attributes of each object of a kind; [] on ENOENT."""
     request = _make_request(NftMessage(kind, family, body), DUMP)
     try:
         with Netlink(NETFILTER) as netlink:
@@ -147,6 +150,7 @@ def subscribe() -> socket.socket:
 
 
 def _make_request(message: NftMessage, flags: int) -> Request:
+    """Wrap a message in a netlink request, adding `flags` to the message's own."""
     body = struct.pack(">BBH", message.family, 0, 0) + message.body
     return Request(SUBSYSTEM << 8 | message.kind, message.flags | flags, body)
 

@@ -79,7 +79,10 @@ class Nft:
 
     # Any: what nft lists is a JSON document of many shapes (libnftables-json(5))
     def list(self, target: str) -> list[dict[str, Any]]:
-        """Return the objects of `list <target>`, each a one-key dict such as {"rule": {...}}."""
+        """Return the objects of `list <target>`, each a one-key dict such as {"rule": {...}}.
+
+        The `metainfo` object is omitted. Raises RulesetRejected.
+        """
         output = self.run(f"list {target}")
         objects: list[dict[str, Any]] = json.loads(output)["nftables"] if output else []
         return [entry for entry in objects if "metainfo" not in entry]

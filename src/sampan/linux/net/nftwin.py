@@ -61,7 +61,10 @@ class NftTwin:
         self._notifications.close()
 
     def run(self, commands: str) -> None:
-        """Apply the commands to the real namespace, all or none. Raises RulesetRejected."""
+        """Apply the commands to the twin, then to the real namespace, all or none.
+
+        Raises RulesetRejected; the twin is not reverted if only the real namespace rejects them.
+        """
         changes = self.translate(commands)
         try:
             nf.commit(changes)
@@ -78,7 +81,10 @@ class NftTwin:
         ]
 
     def _read_notifications(self) -> Iterator[tuple[int, bytes]]:
-        """Yield type and body of the notifications that the last commands caused in the twin."""
+        """Yield type and body of the notifications that the last commands caused in the twin.
+
+        Raises RulesetRejected if notifications were lost.
+        """
         while True:
             try:
                 data = self._notifications.recv(1 << 20)
@@ -91,7 +97,11 @@ class NftTwin:
 
 
 def _make_requests(kind: int, body: bytes) -> Iterator[NftMessage]:
-    """Yield the messages that repeat the change that a notification reports."""
+    """Yield the messages that repeat a notification's change, without the twin's handles.
+
+    Types outside `_KEPT_ATTRIBUTES` yield nothing. A table is added before it is deleted, so that
+    deleting a missing table succeeds.
+    """
     # Objects deleted with their table, and the end of the transaction.
     if kind not in _KEPT_ATTRIBUTES:
         return

@@ -93,7 +93,10 @@ class RulesetWatch:
                     structure.add(table)
 
     def _parse_foreign(self, data: bytes) -> Iterator[tuple[int, str]]:
-        """Yield type and table of each change that another thread or program committed."""
+        """Yield type and table of each change that another thread or program committed.
+
+        Changes are buffered across calls until their transaction's end arrives.
+        """
         for kind, attribute_map in _split_notifications(data):
             if kind != _NEWGEN:
                 self._pending.append((kind, nf.read_text(attribute_map, _TABLE_NAME)))

@@ -106,6 +106,7 @@ class Request(Struct, frozen=True):
     body: bytes
 
     def pack(self, sequence: int) -> bytes:
+        """Return the message with its header, adding the `REQUEST` flag."""
         length = HEADER.size + len(self.body)
         return HEADER.pack(length, self.kind, self.flags | REQUEST, sequence, 0) + self.body
 
@@ -161,6 +162,7 @@ def _pack_link(name: str = "", *, index: int = 0, up: bool = False, mtu: int = 0
 
 
 def _create_link(kind: str, body: bytes, *settings: bytes) -> Request:
+    """Return the request that creates a link of this kind; it fails if the link exists."""
     info = pack_text(_INFO_KIND, kind) + (nest(_INFO_DATA, *settings) if settings else b"")
     return Request(_NEWLINK, ACK | CREATE | EXCL, body + nest(_IFLA_LINKINFO, info))
 
@@ -172,8 +174,9 @@ def set_up(index: int, *, up: bool = True) -> Request:
 
 
 def set_ipv4_setting(index: int, setting_id: int, value: int) -> Request:
-    """Return the request that sets a value of net/ipv4/conf/<interface>. This is faster than
-    /proc/sys on a host with many namespaces.
+    """Return the request that sets a value of net/ipv4/conf/<interface>.
+
+    This is faster than /proc/sys on a host with many namespaces.
     """
     conf = nest(socket.AF_INET, nest(_INET_CONF, u32(setting_id, value)))
     body = _pack_link(index=index) + nest(_IFLA_AF_SPEC, conf)

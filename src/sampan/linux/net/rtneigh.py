@@ -64,7 +64,8 @@ class Vxlan(Struct, frozen=True):
 def create_vxlan(link: Vxlan, netns: int | None = None) -> Request:
     """Return the request for a VXLAN device without peers in the namespace `netns`.
 
-    Its tunnels originate in the current namespace.
+    The device is up and in its bridge, proxies ARP, and doesn't learn. Its tunnels originate in the
+    current namespace.
     """
     return create_vxlan_link(
         *(link.name, link.mtu, link.bridge, netns),
@@ -88,6 +89,7 @@ def _choose_family(address: str) -> socket.AddressFamily:
 
 
 def set_neighbour(index: int, address: str, mac: str) -> Request:
+    """Return the request that adds or replaces a permanent neighbour entry."""
     body = _pack_entry(_choose_family(address), index, 0, address, mac)
     return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 

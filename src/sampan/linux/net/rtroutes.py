@@ -83,6 +83,11 @@ def _choose_family(version: int) -> int:
 
 
 def add_address(index: int, address: Interface) -> Request:
+    """Return the request that adds or replaces an interface's address.
+
+    An IPv6 address skips duplicate address detection. An IPv4 subnet larger than /31 gets a
+    broadcast address.
+    """
     local = address.ip.packed
     flags = _IFA_F_NODAD if address.version == 6 else 0
     body = _IFADDR.pack(
@@ -102,6 +107,10 @@ def delete_address(index: int, address: Interface) -> Request:
 def _pack_route(
     destination: Net | None, gateway: Address | None, index: int, version: int
 ) -> bytes:
+    """Pack a unicast route of the main table; no `destination` means the default route.
+
+    An IPv4 route without a gateway has link scope. An `index` of 0 omits the interface.
+    """
     scope = _SCOPE_UNIVERSE if gateway or version == 6 else _SCOPE_LINK
     length = destination.prefixlen if destination else 0
     kind = _RT_TABLE_MAIN, _RTPROT_BOOT, scope, _RTN_UNICAST
@@ -134,12 +143,14 @@ def add_mark_rule(mark: int, table: int) -> Request:
 
 
 def delete_default_route(version: int) -> Request:
+    """Return the request that deletes the main table's default route, whatever its scope."""
     body = bytearray(_pack_route(None, None, 0, version))
     body[6] = 255  # RT_SCOPE_NOWHERE: matches any scope
     return Request(_DELROUTE, ACK, bytes(body))
 
 
 def add_route(destination: Net, index: int, gateway: Address | None = None) -> Request:
+    """Return the request that adds or replaces a main-table route; on-link without `gateway`."""
     body = _pack_route(destination, gateway, index, destination.version)
     return Request(_NEWROUTE, ACK | CREATE | REPLACE, body)
 

@@ -91,6 +91,10 @@ def list_listeners(port: int = 0) -> list[TcpListener]:
 
 
 def _dump(states: int, local_port: int, remote_port: int) -> list[bytes]:
+    """Return the sock_diag messages, with `tcp_info`, of the matching IPv4 and IPv6 TCP sockets.
+
+    `states` is a bit mask; a port of 0 matches any.
+    """
     id_ = _PORTS.pack(local_port, remote_port).ljust(_ID_BYTES, b"\0")
     bodies: list[bytes] = []
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
@@ -112,6 +116,7 @@ def abort(connection: TcpConnection) -> None:
 
 
 def _parse_connection(body: bytes) -> TcpConnection:
+    """Parse a sock_diag message; an IPv4-mapped remote address becomes an IPv4 address."""
     family, _, timer, retransmissions = _HEADER.unpack_from(body)
     id_ = body[_HEADER.size : _HEADER.size + _ID_BYTES]
     local_port, remote_port = _PORTS.unpack_from(id_)

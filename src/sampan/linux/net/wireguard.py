@@ -60,7 +60,10 @@ class WireGuardPeer(Struct, frozen=True):
 
 
 def is_supported() -> bool:
-    """Return whether the kernel has WireGuard. The check loads the module."""
+    """Return whether a WireGuard device can be created, by trying in a temporary namespace.
+
+    The check loads the module. Errors other than EOPNOTSUPP and EPERM are raised.
+    """
     with namespaces.enter_new_netns(), Netlink() as netlink:
         try:
             netlink.execute(create("probe"))
@@ -107,6 +110,7 @@ def configure(
 
 
 def _pack_peer(peer: WireGuardPeer) -> bytes:
+    """Pack a peer with its endpoint, replacing its allowed IPs with its own address as a /32."""
     address = IPv4Address(peer.address).packed
     allowed = (
         attr(_ALLOWED_FAMILY, struct.pack("=H", socket.AF_INET))

@@ -46,6 +46,10 @@ def add_nat_rules(table: str, rules: Sequence[NatRule]) -> None:
 
 
 def _make_rule(table: str, rule: NatRule) -> nf.NftMessage:
+    """Return the message that appends a counted NAT rule.
+
+    DNAT matches the destination address and port; SNAT matches the source.
+    """
     proto = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}[rule.proto]
     packed = socket.inet_aton(rule.address)
     is_dnat = rule.target == "DNAT"

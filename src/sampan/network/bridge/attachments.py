@@ -125,7 +125,10 @@ class EndpointDevices:
     def unplug(
         self, path: Path, attached: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
     ) -> None:
-        """Remove an endpoint's interface and repair the routes, but keep its addresses."""
+        """Remove an endpoint's interface and repair the routes, but keep its addresses.
+
+        `attached` are the remaining endpoints. Failures are only logged.
+        """
         call_logging_errors(self._delete_interface, path, endpoint, what="undo an interface")
         self.repair_routes(path, endpoints.list_default_routes([*attached, endpoint]), attached)
 
@@ -147,6 +150,7 @@ class EndpointDevices:
         request: EndpointRequest,
         gateways: Sequence[str],
     ) -> sandbox.InterfacePlan:
+        """Plan the endpoint's interface, including requested link-local addresses and sysctls."""
         prefixed = [(endpoint.ipv4, endpoint.prefix), (endpoint.ipv6, endpoint.prefix6)]
         prefixed += [
             (address, _LINK_LOCAL_PREFIXES[":" in address]) for address in request.link_local
@@ -171,7 +175,11 @@ class EndpointDevices:
         endpoint: SandboxEndpoint,
         request: EndpointRequest,
     ) -> SandboxEndpoint:
-        """Fill in addresses and gateways; push the addresses' release on `undo`."""
+        """Allocate addresses, fill in gateways, and push the addresses' release on `undo`.
+
+        IPv6 is skipped if the request or its sysctls disable it. A routed network, or one without
+        egress, gives no gateway. Deletes any stale interface that still has an allocated address.
+        """
         with_ipv6 = request.with_ipv6 and not is_ipv6_disabled_on_endpoint(request.driver_opts)
         owner = endpoint.container_name
         for version, requested in ((4, request.ipv4), (6, request.ipv6))[: 1 + with_ipv6]:
@@ -214,7 +222,8 @@ class EndpointDevices:
     def release_before_destroy(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Release the endpoint's addresses, before its sandbox is destroyed.
 
-        A veth is left for the kernel to remove; a macvlan or ipvlan interface is deleted now.
+        A veth is left for the kernel to remove, or deleted when its address is reused; a macvlan or
+        ipvlan interface is deleted now.
         """
         if endpoint.host_interface:
             for address in filter(None, (endpoint.ipv4, endpoint.ipv6)):
@@ -254,10 +263,11 @@ class EndpointDevices:
 def _choose_mac(
     network: LocalNetwork, request: EndpointRequest, ipv4: str, others: Iterable[SandboxEndpoint]
 ) -> str:
-    """Return a MAC address that no other endpoint of the network has.
+    """Return the requested MAC address, or one derived from `ipv4`; random if that is in use.
 
-    Raises Conflict if the requested MAC is in use and may not be shared. A duplicate with our 02:42
-    prefix was probably copied from `inspect`, so it is replaced instead of rejected.
+    A requested duplicate is logged and kept with `may_share_mac`, and raises Conflict otherwise. A
+    requested MAC with our 02:42 prefix was probably copied from `inspect`, so it is replaced if it
+    is a duplicate, and always in an overlay network.
     """
     requested = request.mac
     is_generated = not requested or requested.startswith("02:42:")
@@ -275,6 +285,10 @@ def _choose_mac(
 
 
 def _choose_gateway(network: LocalNetwork, version: int) -> str:
+    """Return the gateway of the first enabled pool of this IP version, or "".
+
+    In a bridge network, the pool's default-gateway auxiliary address takes precedence.
+    """
     for pool in network.enabled_pools:
         if ip_network(pool.subnet).version == version:
             override = pool.aux.get(DEFAULT_GATEWAY_AUX[version == 6])

@@ -13,7 +13,7 @@ log = logging.getLogger(__name__)
 
 
 def has_fixed_range(pool: Pool, settings: NetworkSettings) -> bool:
-    """Return whether the setting `fixed-cidr`, if any, is within the pool."""
+    """Return whether the setting `fixed-cidr` is unset or within the pool's subnet."""
     if not settings.fixed_cidr:
         return True
     inner = ip_network(settings.fixed_cidr)
@@ -22,10 +22,11 @@ def has_fixed_range(pool: Pool, settings: NetworkSettings) -> bool:
 
 
 def apply_bridge_settings(pool: Pool, settings: NetworkSettings, *, adopted: bool) -> Pool:
-    """Return the pool with the configured range and gateway.
+    """Return the pool with `fixed-cidr` as its range and `default-gateway` as an auxiliary address.
 
-    Raises InvalidArgument if either is outside the subnet. On an adopted bridge, such a range is
-    logged and ignored, as in dockerd.
+    The pool's previous range and auxiliary addresses are dropped. Raises InvalidArgument if either
+    setting is outside the subnet. On an adopted bridge, such a range is logged and ignored, as in
+    dockerd.
     """
     pool = Pool(subnet=pool.subnet, gateway=pool.gateway)
     if settings.fixed_cidr and has_fixed_range(pool, settings):

@@ -67,9 +67,9 @@ def ensure_bridge(
 ) -> int:
     """Create the network's bridge and addresses where missing; return the bridge's index.
 
-    Pushes their removal on `undo`. `has_firewall` means that rules protect the host's loopback;
-    `sysctl_dir` is the directory of per-interface sysctls. Raises Denied if the name belongs to an
-    interface that is not a bridge.
+    Pushes their removal on `undo`, brings the bridge up, and sets its sysctls below `sysctl_dir`.
+    `route_localnet` is enabled only with `has_firewall`, which means that rules protect the host's
+    loopback. Raises Denied if the name belongs to an interface that is not a bridge.
     """
     desired = list_gateway_addresses(network)
     link = netlink.find_link(network.bridge_name)
@@ -156,6 +156,10 @@ def list_leftover_veths(netlink: Netlink, network: LocalNetwork, prefix: str) ->
 
 
 def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:
+    """Return the firewall settings of the network's bridge; an overlay has only a name.
+
+    Inter-container communication and masquerading default to enabled.
+    """
     if network.driver == OVERLAY:  # frames pass unchanged: the host has no address in it
         return BridgeRules(name=network.bridge_name)
     subnets = {ip_network(pool.subnet).version: pool.subnet for pool in network.enabled_pools}

@@ -43,7 +43,7 @@ class GatewayBridge(Collaborator, kw_only=True):
     attachments: EndpointDevices
 
     def ensure(self) -> LocalNetwork:
-        """Return the network docker_gwbridge, creating it if needed."""
+        """Return docker_gwbridge; if missing, create it with masquerading and without ICC."""
         network = self.table.find_by_name(GATEWAY_NETWORK)
         if network is not None:
             return network
@@ -56,7 +56,7 @@ class GatewayBridge(Collaborator, kw_only=True):
         return any(not self.table.get(network_id).internal for network_id in overlays)
 
     def find(self, attached: Iterable[SandboxEndpoint]) -> SandboxEndpoint | None:
-        """Return the endpoint in docker_gwbridge among these, if there is one."""
+        """Return the gateway endpoint among these, recognized by its lowest priority, or None."""
         return next(
             (endpoint for endpoint in attached if endpoint.gw_priority == _LOWEST_GW_PRIORITY), None
         )
@@ -71,6 +71,7 @@ class GatewayBridge(Collaborator, kw_only=True):
         return self.attachments.attach(path, attached, network, template, request)
 
     def _make_endpoint(self, container_id: str, network: LocalNetwork) -> SandboxEndpoint:
+        """Return a lowest-priority endpoint `gateway_<short ID>`, without addresses."""
         return SandboxEndpoint(
             id=random_id(),
             network_id=network.id,

@@ -68,6 +68,11 @@ def ensure_parent(netlink: Netlink, network: LocalNetwork) -> int:
 
 
 def _create_vlan(netlink: Netlink, name: str) -> None:
+    """Create the VLAN interface for a name like `eth0.10`.
+
+    Raises InvalidArgument for an invalid name or a missing parent, and Unsupported without the
+    8021q module.
+    """
     master, vlan_id = split_vlan(name)
     link = netlink.find_link(master)
     if link is None:

@@ -83,7 +83,11 @@ class Provisioner:
         self.underlay = overlay_device.Underlay(settings.encrypted_netns_path)
 
     def start(self) -> None:
-        """Start the firewall, add the predefined networks, and set all up in the kernel."""
+        """Start the firewall, add the predefined networks, and set all up in the kernel.
+
+        With `ip_forward`, first enables IPv4 forwarding. A network that can't be set up is logged
+        and skipped.
+        """
         if self._settings.ip_forward:
             ensure_ipv4_forwarding(self._set_forward_policy_drop)
         self._firewall.start()
@@ -129,7 +133,11 @@ class Provisioner:
             undo.pop_all()
 
     def _set_up_device(self, network: LocalNetwork, undo: ExitStack, sysctl_dir: str) -> int:
-        """Create the network's bridge or parent where it is missing, and return its index."""
+        """Create the network's bridge, overlay devices or parent if missing; return its index.
+
+        Pushes their removal on `undo`. For a bridge, also enables IPv6 forwarding if needed, and
+        routing between isolated ports if inter-container communication is off.
+        """
         if network.has_parent:
             if self._netlink.find_link(network.bridge_name) is None:
                 removal = (bridge.remove_bridge, self._netlink, network)
@@ -147,12 +155,16 @@ class Provisioner:
         return index
 
     def _remove_rules(self, network: LocalNetwork) -> None:
+        """Remove the firewall rules of the network's bridge; a failure is only logged."""
         call_logging_errors(
             self._firewall.remove_bridges, [network.bridge_name], what="undo a bridge's rules"
         )
 
     def ensure_swarm_network(self, network: LocalNetwork) -> None:
-        """Store a network of the swarm, and create or update its devices."""
+        """Store a network of the swarm, and create or update its address pools and devices.
+
+        If a new network's setup fails, its document is removed again.
+        """
         existing = self._table.find(network.id)
         if existing != network:
             self._table.put(network)
@@ -187,7 +199,8 @@ class Provisioner:
     def create(self, spec: NetworkSpec) -> LocalNetwork:
         """Validate, store and set up a network; a failed setup is undone.
 
-        Raises AlreadyExists if the name is in use, and the errors of `plan_network`.
+        An existing interface of the same name is adopted. Raises AlreadyExists if the name is in
+        use, Internal if the parent can't be shared, and the errors of `plan_network`.
         """
         if self._table.find_by_name(spec.name) and spec.name not in {BRIDGE, HOST, NONE}:
             raise AlreadyExists(f"network with name {spec.name} already exists")
@@ -216,7 +229,10 @@ class Provisioner:
         return network
 
     def list_warnings(self, network: LocalNetwork) -> list[str]:
-        """Return a warning for each subnet of a bridge that another interface of the host has."""
+        """Return a warning for each overlap of a bridge's subnet with another host interface.
+
+        Link-local addresses, other drivers and isolated copies get no warnings.
+        """
         if network.driver != BRIDGE or network.is_isolated_copy:
             return []
         return [
@@ -284,7 +300,10 @@ class Provisioner:
         return network.adopted or self._netlink.find_link(network.bridge_name) is None
 
     def _commit_removal(self, networks: Sequence[LocalNetwork]) -> None:
-        """Commit the removal by deleting the documents; on failure set the networks up again."""
+        """Delete the networks' documents, and forget their address pools and interface indexes.
+
+        If the deletion fails, sets the networks up again and raises.
+        """
         try:
             self._table.remove_many(networks)
         except BaseException:
@@ -296,7 +315,7 @@ class Provisioner:
             self._indexes.pop(network.id, None)
 
     def _try_to_remove(self, network: LocalNetwork) -> bool:
-        """Take the network down and return True; on failure set it up again and return False."""
+        """Tear the network down and return True; on failure log, restore it and return False."""
         try:
             self.tear_down(network)
         except (OSError, SampanError) as failure:
@@ -306,9 +325,10 @@ class Provisioner:
         return True
 
     def tear_down(self, network: LocalNetwork) -> None:
-        """Remove the network's devices, firewall rules and stored document.
+        """Remove the network's devices, firewall rules, address pools and stored document.
 
-        A parent interface that another network shares is kept.
+        An adopted interface is kept. So is a shared parent, whose ownership passes to another
+        network.
         """
         siblings = self._list_siblings(network)
         if not network.has_parent:
@@ -331,7 +351,7 @@ class Provisioner:
         self._netlink.delete_links(names)
 
     def remove_all_devices(self) -> None:
-        """Delete the devices of all networks, and keep their documents."""
+        """Delete the devices of all networks, and keep their documents; only log a failure."""
         try:
             self._remove_devices(self._table.list_with_devices())
         except NetlinkError as failure:
@@ -363,6 +383,10 @@ class Provisioner:
             self._table.put(desired)
 
     def _choose_default_pools6(self, existing: LocalNetwork | None) -> list[Pool]:
+        """Return the default bridge's IPv6 pools; none if IPv6 is off.
+
+        Precedence: `fixed-cidr-v6`, the stored pools, a new local subnet.
+        """
         if not self._settings.ipv6:
             return []
         if self._settings.fixed_cidr_v6:
@@ -371,6 +395,7 @@ class Provisioner:
         return stored or [complete_pool(Pool(subnet=str(make_local_ipv6_subnet())))]
 
     def _make_default_options(self) -> dict[str, str]:
+        """Return the default bridge's driver options from the settings; MTU defaults to 1500."""
         settings = self._settings
         return {
             OPTION_DEFAULT: "true",
@@ -413,7 +438,7 @@ class Provisioner:
         return complete_pool(Pool(subnet=str(free_subnet))), adopted
 
     def _list_host_subnets(self) -> list[Net]:
-        """Return the IPv4 subnets that the host uses: its routes, addresses and name servers."""
+        """Return the subnets of the host's IPv4 routes and addresses, and its name servers."""
         subnets: list[Net] = []
         for netlink in {self._netlink, self._host}:
             subnets += netlink.list_routed_subnets()

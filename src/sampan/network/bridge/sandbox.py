@@ -93,7 +93,11 @@ def attach(netlink: Netlink, path: Path, attachment: InterfacePlan) -> None:
 
 
 def _create_interface(netlink: Netlink, plan: InterfacePlan, netns: int) -> None:
-    """Create the planned veth, macvlan or ipvlan interface in the namespace `netns`."""
+    """Create the planned veth, macvlan or ipvlan interface in the namespace `netns`.
+
+    A veth's host end joins the bridge, with its port options. Raises Unsupported if the ipvlan
+    module is missing.
+    """
     network = plan.network
     mtu = get_mtu(plan.network)
     if plan.host_name:
@@ -119,13 +123,18 @@ def _create_interface(netlink: Netlink, plan: InterfacePlan, netns: int) -> None
 
 
 def make_port_request(network: LocalNetwork, name: str) -> Request:
-    """Return the request that gives a port of the network's bridge its options."""
+    """Return the request that enables a bridge port's hairpin mode; isolated if ICC is off."""
     isolated = not network.get_flag(OPTION_ICC, default=True)
     return rtmessages.set_bridge_port(name, hairpin=True, isolated=isolated)
 
 
 def _configure_interface(attachment: InterfacePlan) -> None:
-    """Give the interface in this namespace its sysctls, addresses and routes, and bring it up."""
+    """Give the interface in this namespace its sysctls, addresses and routes, and bring it up.
+
+    An IPv6 address enables IPv6, without accepting router advertisements. The addresses are
+    announced to neighbours unless the network disables that. Raises InvalidArgument if a user's
+    sysctl can't be written.
+    """
     if any(entry.version == 6 for entry in attachment.addresses):
         sysctl_dir = f"net/ipv6/conf/{attachment.name}"
         ensure_sysctl(f"{sysctl_dir}/accept_ra", "0")  # a neighbour must not become the router

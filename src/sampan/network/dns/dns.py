@@ -47,7 +47,10 @@ class DnsQuestion(Struct, frozen=True):
 
 
 def parse_question(packet: bytes) -> DnsQuestion | None:
-    """Return the question of a plain query; None for any other packet, which gets no answer."""
+    """Return the question of a plain query; None for any other packet, which gets no answer.
+
+    A plain query has exactly one question, of class IN. The EDNS size is clamped to 512-4096 bytes.
+    """
     if len(packet) < _HEADER.size:
         return None
     _, flags, questions, _, _, additional = _HEADER.unpack_from(packet)
@@ -126,8 +129,10 @@ def resolve_locally(
 ) -> bytes | None:
     """Answer a query from the containers' names; return None if it must be forwarded upstream.
 
-    A name that exists always gets an answer, an empty one if it has no address of the kind asked
-    for: resolvers ask for A and AAAA together and treat a missing answer as a failure.
+    If the view doesn't forward, an unknown name gets NXDOMAIN. Virtual addresses take precedence,
+    and `view.hosts` is the fallback. A name that exists always gets an answer, an empty one if it
+    has no address of the kind asked for: resolvers ask for A and AAAA together and treat a missing
+    answer as a failure.
     """
     if question.kind == PTR:
         resolved = names.resolve_reverse(view, _parse_reverse_name(question.name))
@@ -167,7 +172,7 @@ def _make_records(addresses: Iterable[str], kind: int) -> list[tuple[int, bytes]
 
 
 def _parse_reverse_name(name: str) -> str:
-    """Return the address in a PTR question: 2.0.18.172.in-addr.arpa, or nibbles under ip6.arpa."""
+    """Return the address in a name under in-addr.arpa or ip6.arpa; "" for any other name."""
     lowered = name.lower()
     try:
         if lowered.endswith(".in-addr.arpa"):
@@ -182,5 +187,6 @@ def _parse_reverse_name(name: str) -> str:
 
 
 def _encode_dns_name(name: str) -> bytes:
+    """Encode a name in DNS wire format, truncating each label to 63 bytes."""
     labels = [label.encode("latin-1", "replace")[:63] for label in name.split(".")]
     return b"".join(bytes([len(label)]) + label for label in labels) + b"\0"

@@ -87,6 +87,7 @@ class SandboxResolver:
         self._tcp.listen()  # restore the kernel's backlog, which asyncio also reduced
 
     async def aclose(self) -> None:
+        """Stop serving, cancel pending queries and TCP clients, and close both sockets."""
         asyncio.get_running_loop().remove_reader(self._udp.fileno())
         self._udp.close()
         if self._server:
@@ -105,7 +106,11 @@ class SandboxResolver:
     # --- UDP ----------------------------------------------------------------------------
 
     def _on_readable(self) -> None:
-        """Answer a batch of waiting UDP queries, relaying unknown names upstream."""
+        """Answer a batch of waiting UDP queries, relaying unknown names upstream.
+
+        Local answers are truncated to fit and passed to `share`. Invalid packets are dropped.
+        Queries over the forwarding limit get SERVFAIL.
+        """
         for _ in range(_BATCH_SIZE):
             try:
                 packet, client = self._udp.recvfrom(_PACKET_BYTES)
@@ -133,12 +138,14 @@ class SandboxResolver:
             self._share(self._udp, response)
 
     def _send(self, packet: bytes, client: tuple[str, int]) -> None:
+        """Send a UDP response, ignoring socket errors."""
         with suppress(OSError):  # the client retries if it still exists
             self._udp.sendto(packet, client)
 
     async def _forward_udp(
         self, packet: bytes, question: dns.DnsQuestion, client: tuple[str, int]
     ) -> None:
+        """Relay a query upstream and send the client the response, or SERVFAIL without one."""
         response = await self._query_upstream(packet, socket.SOCK_DGRAM, _exchange_udp)
         self._send(response or dns.build_servfail(packet, question), client)
 
@@ -170,6 +177,7 @@ class SandboxResolver:
             self._client_count -= 1
 
     async def _answer_tcp(self, packet: bytes) -> bytes | None:
+        """Return the local or upstream response, or else SERVFAIL; None for an invalid query."""
         question = dns.parse_question(packet)
         if question is None:
             return None

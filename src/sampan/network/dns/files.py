@@ -45,7 +45,7 @@ def render_hosts(
 
 
 def render_own_hosts(hostname: str, domainname: str, addresses: Sequence[str]) -> list[str]:
-    """Return the container's own lines of /etc/hosts, each with its full and its short name."""
+    """Return an /etc/hosts line per address: the full name, then the short name if it differs."""
     full = f"{hostname}.{domainname}" if domainname else hostname
     short, dot, _ = full.partition(".")
     names = f"{full} {short}" if dot else full
@@ -53,7 +53,10 @@ def render_own_hosts(hostname: str, domainname: str, addresses: Sequence[str]) -
 
 
 def edit_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()) -> str:
-    """Return `text` without the lines `remove` and with the lines `add` at its end."""
+    """Return `text` without the lines `remove`, and with the missing lines of `add` at its end.
+
+    Lines are compared including their newline.
+    """
     lines = [line for line in text.splitlines(keepends=True) if line not in remove]
     if lines and not lines[-1].endswith("\n"):
         lines[-1] += "\n"
@@ -61,7 +64,7 @@ def edit_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()
 
 
 def _read_lines(text: str, keyword: str) -> list[list[str]]:
-    """Return the words after `keyword` of each line that starts with it."""
+    """Return the words after `keyword` of each line that starts with it, ignoring comments."""
     lines = (line.split("#")[0].split(";")[0].split() for line in text.splitlines())
     return [tokens[1:] for tokens in lines if tokens[:1] == [keyword]]
 
@@ -72,6 +75,7 @@ def _read_last_values(text: str, keyword: str) -> list[str]:
 
 
 def _is_loopback(server: str) -> bool:
+    """Return whether `server` is a loopback address, or not an IP address at all."""
     try:
         return ip_address(server.partition("%")[0]).is_loopback
     except ValueError:
@@ -99,8 +103,9 @@ def render_resolv_conf(
 ) -> str:
     """Render a container's resolv.conf from the host's, overriding each part that is given.
 
-    With `embedded` (user-defined networks) the only server is ours; it forwards to the others. A
-    search list of just "." means none.
+    The host's loopback servers are dropped; if none remains, the public fallback servers are used.
+    With `embedded` (user-defined networks) the only server is ours, which forwards to the others,
+    and `ndots` defaults to 0. A search list of just "." means none.
     """
     domains = list(search) or _read_last_values(host_text, "search")
     resolver_options = list(options) or _read_last_values(host_text, "options")

@@ -93,7 +93,11 @@ class Resolvers:
     async def start(
         self, controller: SandboxController, container_id: str, sockets: DnsSockets
     ) -> None:
-        """Start the container's resolver on the sockets that the controller opened."""
+        """Start the container's resolver on the sockets that the controller opened.
+
+        A container with its own servers always forwards to them, even without egress. On failure,
+        the sockets are closed.
+        """
         udp, tcp = sockets
         settings = self._settings.get(container_id, ResolverSettings())
         explicit = settings.servers
@@ -123,6 +127,7 @@ class Resolvers:
         self._resolvers[container_id] = resolver
 
     async def stop(self, container_id: str) -> None:
+        """Close the container's resolver, if it has one; its settings are kept."""
         resolver = self._resolvers.pop(container_id, None)
         if resolver:
             await resolver.aclose()

@@ -89,11 +89,15 @@ class NameTable:
         self._swarm.pop(network, None)
 
     def _find(self, network: str, name: str) -> tuple[SandboxEndpoint, ...] | None:
+        """Return the endpoints with this lowercase name, preferring the swarm's, or None."""
         swarm_names, _ = self._swarm.get(network, (_EMPTY, {}))
         return swarm_names.get(name) or self._names.get(network, _EMPTY).get(name)
 
     def resolve(self, view: DnsView, name: str) -> tuple[SandboxEndpoint, ...]:
-        """Return the endpoints that a sandbox knows as `name` or `name.network`."""
+        """Return the endpoints that a sandbox knows as `name` or `name.network`, or ().
+
+        Link aliases are followed. Only the view's first network with a match is used.
+        """
         query = name.rstrip(".").lower()
         for network, network_name in view.networks.items():
             target = view.links.get((network, query), query)

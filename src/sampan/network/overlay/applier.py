@@ -35,7 +35,10 @@ class Applier:
         self._relayed_version = 0  # the value of `Mesh.relay_version` at the last relay update
 
     async def resume(self) -> None:
-        """Apply the stored topology; call it when all running containers are restored."""
+        """Apply the stored topology; call it when all running containers are restored.
+
+        Also updates the relays, and wakes `run_deferred` for postponed rules.
+        """
         await self._call(self._overlays.resume)
         await self._update_relays()
         self._wake_if_deferred()
@@ -43,7 +46,8 @@ class Applier:
     async def apply(self, topology: Topology, *, force: bool) -> Sequence[str]:
         """Reconcile overlay networks and relays with the topology; return the problems.
 
-        With `force`, unchanged parts are rewritten too.
+        With `force`, unchanged parts are rewritten too. If mesh ports were withdrawn, applies the
+        topology again once their relays are closed. Wakes `run_deferred` for postponed rules.
         """
         problems: list[str] = [*await self._call(self._overlays.apply, topology, force=force)]
         await self._update_relays()

@@ -50,6 +50,7 @@ class Underlay(Struct):
 
 
 def make_bridge_name(prefix: str, vni: int) -> str:
+    """Return the prefix, "b" and the VNI in hexadecimal: `ovb1001`."""
     return f"{prefix}b{vni:x}"
 
 
@@ -75,8 +76,9 @@ def ensure_overlay(
 ) -> int:
     """Create the network's bridge and VXLAN device where missing; return the bridge's index.
 
-    Pushes their removal on `undo`. Raises Unavailable if a device is missing and the VTEP is not
-    known yet.
+    Replaces a VXLAN device whose settings differ, and pushes the removal of new devices on `undo`.
+    Raises Unavailable if the VNI is in use, or if a device is missing and the VTEP is not known
+    yet.
     """
     link = netlink.find_link(network.bridge_name)
     vxlan = rtneigh.find_vxlan(netlink, make_vxlan_name(network))
@@ -100,7 +102,11 @@ def ensure_overlay(
 def _ensure_vxlan(
     netlink: Netlink, network: LocalNetwork, underlay: Underlay, bridge: int, undo: ExitStack
 ) -> None:
-    """Create the VXLAN device, replacing one that differs. Raises Unavailable for a used VNI."""
+    """Create the VXLAN device, replacing one that differs, and push its removal on `undo`.
+
+    The device has IPv6 only if the network does. Raises Unavailable if the VNI is in use, or an
+    encrypted network has no WireGuard namespace.
+    """
     name = make_vxlan_name(network)
     desired = rtneigh.Vxlan(
         name, get_vni(network), underlay.vtep, underlay.port, bridge, get_mtu(network)
@@ -131,7 +137,10 @@ def _ensure_vxlan(
 
 
 def _enable_ipv6(name: str) -> None:
-    """Enable IPv6 on a VXLAN device, without an address, so that it answers for neighbours."""
+    """Enable IPv6 on a VXLAN device, without an address, so that it answers for neighbours.
+
+    Router advertisements are ignored.
+    """
     ensure_sysctl(f"net/ipv6/conf/{name}/addr_gen_mode", "1")
     ensure_sysctl(f"net/ipv6/conf/{name}/accept_ra", "0")
     ensure_sysctl(f"net/ipv6/conf/{name}/disable_ipv6", "0")

@@ -8,7 +8,7 @@ namespace whose only egress is WireGuard, so no plaintext can leave. Addresses, 
 are the same in that namespace. Each node generates its own key pair. The private key never leaves
 the node; managers distribute the public keys.
 
-Owned by the networking thread, except for `public_key`.
+Owned by the networking thread.
 """
 
 import base64
@@ -61,7 +61,10 @@ class WireGuardUnderlay:
         return base64.b64encode(self._ensure_key().public_key().public_bytes_raw()).decode()
 
     def ensure(self, name: str, vtep: str, port: int, mtu: int) -> None:
-        """Create the WireGuard device for the network `name`. Raises WireGuardUnavailable."""
+        """Create the WireGuard namespace and device, unless they exist for this VTEP and port.
+
+        A changed VTEP recreates both. Raises WireGuardUnavailable, which names the network `name`.
+        """
         if not self._is_supported():
             raise WireGuardUnavailable(name)
         if self._local_endpoint == (vtep, port):
@@ -76,6 +79,7 @@ class WireGuardUnderlay:
         self._local_endpoint = (vtep, port)
 
     def _create_device(self, vtep: str, mtu: int) -> None:
+        """Create the device if missing, and bring it up with `vtep`/32 and the default route."""
         try:
             with self.path.open() as inside, Netlink() as netlink:
                 netlink.execute(wireguard.create(DEVICE, netns=inside.fileno(), mtu=mtu))
@@ -90,7 +94,10 @@ class WireGuardUnderlay:
             netlink.execute(rtroutes.replace_default_route(IPv4Address("0.0.0.0"), index))
 
     def sync_peers(self, keys: Mapping[str, str]) -> None:
-        """Set WireGuard's peers to `keys`: public keys by VTEP, our own included."""
+        """Set WireGuard's private key, port and peers; `keys` are base64 public keys by VTEP.
+
+        Our own entry is skipped. Does nothing before `ensure`, or if the peers are unchanged.
+        """
         local_vtep, port = self._local_endpoint
         desired = {vtep: key for vtep, key in keys.items() if vtep != local_vtep}
         if not local_vtep or desired == self._peer_keys:

@@ -32,7 +32,10 @@ class FailureDetector:
         )
 
     def record_round(self, probed: Iterable[str], answered: Container[str]) -> None:
-        """Count a missed probe for each probed node, and reset the count of those that answered."""
+        """Count a missed probe for each probed node, and reset the count of those that answered.
+
+        A node's count starts at minus `INITIAL_GRACE_PROBES`.
+        """
         for peer in probed:
             self._missed[peer] = (
                 0 if peer in answered else self._missed.get(peer, -INITIAL_GRACE_PROBES) + 1
@@ -52,7 +55,10 @@ def list_other_nodes(topology: Topology) -> Iterator[OverlayPeer]:
 
 
 def exclude_nodes(topology: Topology, unreachable: Collection[str]) -> Topology:
-    """Return the topology without the tasks behind these VTEPs; peers are retained."""
+    """Return the topology without the tasks, service backends and mesh backends at these VTEPs.
+
+    Peers are retained.
+    """
     if not unreachable:
         return topology
     lost_by_network = {

@@ -69,7 +69,11 @@ class Mesh:
     def apply(
         self, state: OverlayState | None, ports: tuple[MeshPort, ...], *, force: bool = False
     ) -> list[str]:
-        """Set up the ingress sandbox and its ports, or remove them; return the failures."""
+        """Set up the ingress sandbox and its ports; return the failures to publish ports.
+
+        Removes them if there is no `state` or node address. With `force`, unchanged rules are
+        rewritten.
+        """
         if state is None or not state.node_address:
             self.remove()
             return []
@@ -88,7 +92,7 @@ class Mesh:
         self._attempted_ipv6.clear()
 
     def _record_withdrawn(self, keys: Collection[tuple[str, int]]) -> None:
-        """Remember the (protocol, port) pairs as withdrawn, so that their relays are updated."""
+        """Remember any (protocol, port) pairs as withdrawn, and increment `relay_version`."""
         if keys:
             self._withdrawn.update(keys)
             self.relay_version += 1
@@ -116,7 +120,11 @@ class Mesh:
     # --- the sandbox ---------------------------------------------------------------------
 
     def _ensure_sandbox(self, state: OverlayState, ports: Iterable[MeshPort]) -> SandboxEndpoint:
-        """Return the ingress endpoint; recreate the sandbox if its address or network changed."""
+        """Return the ingress endpoint; recreate the sandbox if its address or network changed.
+
+        First tries to adopt a previous daemon's sandbox. A new sandbox has IP forwarding enabled,
+        and is destroyed if it can't join the network.
+        """
         address = str(ip_interface(state.node_address).ip)
         if self._endpoint is None:
             self._endpoint = self._adopt_sandbox(state, ports)
@@ -140,7 +148,10 @@ class Mesh:
     def _adopt_sandbox(
         self, state: OverlayState, ports: Iterable[MeshPort]
     ) -> SandboxEndpoint | None:
-        """Adopt a previous daemon's ingress sandbox; return its endpoint, or None if unusable."""
+        """Adopt a previous daemon's ingress sandbox; return its endpoint, or None if unusable.
+
+        Also restores its published IPv4 ports, except those that use the PROXY protocol.
+        """
         if not namespaces.is_netns(self._path):
             return None
         template = SandboxEndpoint(
@@ -187,7 +198,11 @@ class Mesh:
         self._ports = ports
 
     def _publish(self, ports: tuple[MeshPort, ...]) -> list[str]:
-        """Publish the mesh's ports on the host and withdraw the others; return the problems."""
+        """Publish the mesh's ports on the host and withdraw the others; return the problems.
+
+        A withdrawn port waits for `release_withdrawn`. IPv6 is tried once per port, and its failure
+        is only logged. Without firewall rules, any ports result in one problem and no change.
+        """
         if ports and not self._has_firewall:
             return ["published service ports need kernel firewall rules, but iptables is off"]
         desired = {(port.proto, port.published): port.proxy_protocol > 0 for port in ports}
@@ -215,7 +230,10 @@ class Mesh:
         return problems
 
     def _publish_one(self, key: tuple[str, int], host_ip: str, *, relayed: bool) -> None:
-        """Publish the (protocol, port) `key` at `host_ip`; `relayed` uses a proxy, not rules."""
+        """Publish the (protocol, port) `key` at `host_ip`; `relayed` uses a proxy, not rules.
+
+        A relayed port increments `relay_version`.
+        """
         proto, published_port = key
         request = PortRequest(
             proto, published_port, host_ip=host_ip, host_port=published_port, relayed=relayed

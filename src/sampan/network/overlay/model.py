@@ -76,7 +76,10 @@ class OverlayState(msgspec.Struct, frozen=True, omit_defaults=True):
     ipv6: bool = False
 
     def to_local_network(self, bridge_name: str, mtu: int) -> LocalNetwork:
-        """Return this network as a record for the local table of networks."""
+        """Return this network as a record for the local table of networks.
+
+        The VNI and `mtu` are added to its options, and its creation time is 0.
+        """
         gateways = (*self.gateways, *[""] * len(self.subnets))
         pairs = zip(self.subnets, gateways, strict=False)
         return LocalNetwork(

@@ -40,7 +40,10 @@ def build_names(state: OverlayState) -> SwarmNames:
 
 
 def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """Yield each DNS name of the network's services and tasks with its addresses."""
+    """Yield each DNS name of the network's services and tasks with its addresses, some maybe "".
+
+    A service's IPv6 VIP is omitted if all its backends are IPv4-only.
+    """
     for service in state.services:
         backends = (*service.backends, *service.backends6)
         is_ipv4_only = service.backends and not service.backends6  # no task has IPv6

@@ -86,7 +86,10 @@ class Overlays:
     # --- a start of the daemon -----------------------------------------------------------
 
     def load(self) -> None:
-        """Load the stored names and virtual addresses, before containers are restored."""
+        """Load the stored topology's underlay, names and VIPs, before containers are restored.
+
+        Does nothing if the file is missing; an unreadable file is logged and ignored.
+        """
         path = self._settings.topology_path
         if path is None or not path.exists():
             return
@@ -165,7 +168,7 @@ class Overlays:
         return {peer.vtep: peer.address for peer in list_other_nodes(self._topology)}
 
     def _run_step(self, problems: list[str], step: Callable[..., object], *args: object) -> None:
-        """Call `step`, and append its failure to `problems`."""
+        """Call `step`; append the message of a SampanError or OSError to `problems`."""
         try:
             step(*args)
         except (SampanError, OSError) as error:
@@ -197,11 +200,12 @@ class Overlays:
         return problems + self._mesh.apply(ingress, effective.mesh, force=force)
 
     def _compute_mtu(self, state: OverlayState) -> int:
+        """Return the underlay's MTU less the overhead of VXLAN and, if encrypted, WireGuard."""
         encryption_overhead = OVERHEAD_BYTES if OPTION_ENCRYPTED in state.options else 0
         return self._get_underlay_mtu() - encryption_overhead - overlay_device.OVERHEAD_BYTES
 
     def _get_underlay_mtu(self) -> int:
-        """Return the MTU of the interface below the tunnels."""
+        """Return the cached MTU of the interface that has this node's VTEP address."""
         if not self._underlay_mtu:
             vtep = self._provisioner.underlay.vtep
             self._underlay_mtu = overlay_device.read_underlay_mtu(self._netlink, vtep)
@@ -222,6 +226,7 @@ class Overlays:
         return self._encryption.ensure_public_key()
 
     def _list_sandboxes(self, network_id: str) -> dict[str, Path]:
+        """Return the namespace paths of the network's containers, by container id."""
         root = self._settings.netns_root
         return {
             container_id: root / container_id
@@ -229,7 +234,10 @@ class Overlays:
         }
 
     def _remove_unused(self) -> list[str]:
-        """Remove the dropped swarm networks that have no containers left; return the failures."""
+        """Remove the dropped swarm networks that have no containers left; return the failures.
+
+        Their names and virtual addresses are forgotten even if the teardown fails.
+        """
         desired_ids = {state.id for state in self._topology.networks}
         problems = list[str]()
         for network in self._table.list_with_devices():
@@ -288,7 +296,10 @@ class Overlays:
     # --- stored state --------------------------------------------------------------------
 
     def _set_underlay(self, topology: Topology) -> None:
-        """Take this node's VXLAN address and port from the topology, if it has them."""
+        """Take this node's VXLAN address and port from the topology, if it has an address.
+
+        A changed address clears the cached underlay MTU.
+        """
         if topology.vtep:
             if topology.vtep != self._provisioner.underlay.vtep:
                 self._underlay_mtu = 0

@@ -52,7 +52,11 @@ class NodeProber:
         self._last_error = ""  # the last error logged
 
     async def run(self) -> None:
-        """Probe the nodes once a period, until cancelled."""
+        """Probe the nodes once a period, until cancelled.
+
+        Calls `on_change` at the start and after each change. If probing is impossible, all nodes
+        count as reachable.
+        """
         await self._on_change(self._detector.unreachable)  # reset the state of an earlier run
         while True:
             nodes = self._nodes()
@@ -69,7 +73,10 @@ class NodeProber:
                 await self._on_change(self._detector.unreachable)
 
     async def _probe(self, nodes: Mapping[str, str]) -> set[str] | None:
-        """Return the VTEPs that answer a probe; None if probing failed, which is logged."""
+        """Return the VTEPs that answer a probe; None without a sandbox or if probing failed.
+
+        A failure is logged unless it repeats the last one.
+        """
         try:
             await self._run_in_sandbox(self._open_socket)
             return None if self._socket is None else await ping_nodes(self._socket, nodes)
@@ -89,7 +96,7 @@ class NodeProber:
         self._socket.setblocking(False)
 
     def _choose_next(self, nodes: Mapping[str, str]) -> dict[str, str]:
-        """Return the next batch of nodes to probe, round-robin."""
+        """Return the next batch of at most `MAX_PROBES_PER_ROUND` nodes to probe, round-robin."""
         if len(nodes) <= MAX_PROBES_PER_ROUND:
             return dict(nodes)
         ordered = sorted(nodes.items())
@@ -122,6 +129,7 @@ async def ping_nodes(sock: socket.socket, nodes: Mapping[str, str]) -> set[str]:
 
 
 def make_echo_request(token: bytes) -> bytes:
+    """Return an ICMP echo request that carries `token`, whose first two bytes are also its ID."""
     identifier = int.from_bytes(token[:2], "big")
     unsummed = _HEADER.pack(_ECHO, 0, 0, identifier, 1) + token
     return _HEADER.pack(_ECHO, 0, _compute_checksum(unsummed), identifier, 1) + token

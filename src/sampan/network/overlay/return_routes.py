@@ -72,7 +72,10 @@ class ReturnRoutes:
         ports: Iterable[MeshPort],
         endpoints: Mapping[str, SandboxEndpoint],
     ) -> list[str]:
-        """Write the return routes of the ingress network's `endpoints`; return the failures."""
+        """Write the return routes of the ingress network's `endpoints`; return the failures.
+
+        Unless a port keeps client addresses, nothing is written, and existing routes remain.
+        """
         is_needed = state is not None and any(port.keeps_source for port in ports)
         peers = state.peers if state is not None and is_needed else ()
         self._network_id = state.id if state is not None and is_needed else ""
@@ -87,7 +90,10 @@ class ReturnRoutes:
         return problems
 
     def write_sandbox(self, container_id: str, endpoint: SandboxEndpoint) -> None:
-        """Write the return routes into a sandbox, if the endpoint is in the ingress network."""
+        """Write the return routes into a sandbox, if the endpoint is in the ingress network.
+
+        Does nothing if no port needs them, if they are current, or for the ingress sandbox itself.
+        """
         is_current = self._written.get(container_id) == self._nodes
         if endpoint.network_id != self._network_id or is_current or container_id == INGRESS_SANDBOX:
             return

@@ -49,7 +49,10 @@ class IngressInfo(Struct, frozen=True):
 def render_mesh_table(
     interface: str, ports: Sequence[MeshPort], start: int = 0, ingress: IngressInfo | None = None
 ) -> str:
-    """Return the commands for the mesh's table; `interface` is in the ingress network."""
+    """Return the commands for the mesh's table; `interface` is in the ingress network.
+
+    A port without backends gets no rule, so its TCP connections are reset.
+    """
     source_rules = _render_source_preserving_rules(interface, ports, ingress or IngressInfo())
     lines = [_MESH_TEMPLATE.format(table=MESH_TABLE, interface=interface, kept=source_rules)]
     lines += (
@@ -64,7 +67,11 @@ def render_mesh_table(
 def _render_source_preserving_rules(
     interface: str, ports: Iterable[MeshPort], ingress: IngressInfo
 ) -> str:
-    """Render the nftables rules for the ports that keep their clients' source addresses."""
+    """Render the nftables rules for the ports that keep their clients' source addresses.
+
+    They exempt clients outside the ingress sandbox's subnets from masquerading, and clamp the TCP
+    MSS. Returns "" without such ports.
+    """
     preserving = [port for port in ports if port.keeps_source]
     lines = [_MSS_CLAMP_TEMPLATE.format(table=MESH_TABLE)] if preserving else []
     if any(port.proto == "tcp" for port in preserving):
@@ -84,7 +91,7 @@ def _render_source_preserving_rules(
 
 
 def _render_round_robin(backends: Sequence[str], start: int) -> str:
-    """Return an expression that picks the backends in turn, beginning at `start`."""
+    """Return a `numgen` expression that rotates from `start`, or a single backend's address."""
     if len(backends) == 1:
         return backends[0]
     first = start % len(backends)

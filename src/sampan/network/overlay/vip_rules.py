@@ -196,11 +196,12 @@ def _list_families(*, with_ipv6: bool) -> tuple[_Family, ...]:
 
 
 def _make_table_name(vni: int) -> str:
-    """Return the name of the nftables table for the overlay network's virtual addresses."""
+    """Return the name of the network's VIP table: `sampan_vip_` and the VNI in hexadecimal."""
     return f"sampan_vip_{vni:x}"
 
 
 def _make_chain(family: _Family, vni: int, vip: str) -> Chain:
+    """Return the VIP's chain `to_<VIP>`, with underscores for dots and colons."""
     return Chain(family.ip, _make_table_name(vni), f"to_{vip.replace('.', '_').replace(':', '_')}")
 
 

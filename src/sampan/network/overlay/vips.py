@@ -47,7 +47,11 @@ class NetfilterSockets:
         self._sockets: dict[str, socket.socket] = {}  # by container
 
     def commit(self, container_id: str, path: Path, changes: list[NftMessage]) -> None:
-        """Apply the changes as one transaction in the container's sandbox. Raises OSError."""
+        """Apply the changes as one transaction in the container's sandbox.
+
+        Raises OSError. The socket is opened on first use and stays open, unless the transaction
+        fails.
+        """
         if not changes:
             return
         sock = self._sockets.pop(container_id, None)
@@ -95,7 +99,8 @@ class VirtualAddresses:
     def update(self, network_id: str, vips: NetworkVips, sandboxes: Mapping[str, Path]) -> None:
         """Store a network's services and write their rules into `sandboxes` (by container id).
 
-        Additions to a large network may be deferred. A failed write is logged and deferred too.
+        Drops UDP flows to VIPs that lost a backend, and starts a cooldown. Additions to a large
+        network are deferred during a cooldown. A failed write is logged and deferred too.
         """
         old = self._networks.get(network_id)
         self._networks[network_id] = vips
@@ -154,7 +159,7 @@ class VirtualAddresses:
             del self._written[key]
 
     def join(self, container_id: str, path: Path, network_id: str) -> None:
-        """Write all of the network's rules into a sandbox that joins it."""
+        """Write all of a known network's rules into a sandbox that joins it. Raises OSError."""
         self._written.pop((container_id, network_id), None)
         if network_id in self._networks:
             self._write(container_id, path, network_id)
@@ -226,7 +231,7 @@ class VirtualAddresses:
 
 
 def choose_first_backend(container_id: str, generation: int) -> int:
-    """Return the round-robin offset of a sandbox for this generation of its rules.
+    """Return a round-robin offset: a 32-bit hash of the container id and the rules' generation.
 
     The kernel counts from 0 after each change, which would favour the first backends.
     """

@@ -32,7 +32,9 @@ _MAX_LISTED_PORTS = 10
 def describe_exposure(table: str = "") -> str:
     """Return a sentence on the ports that are open in spite of a firewall, or "" if there are none.
 
-    `table` selects one engine; by default all engines are checked. Blocks, and needs root.
+    Lists at most `_MAX_LISTED_PORTS` and counts the rest; mentions DOCKER-USER if it has rules.
+    Engines in firewall mode are skipped. `table` selects one engine; by default all engines are
+    checked. Blocks, and needs root.
     """
     chains = nfchains.list_chains()
     ungated = [
@@ -52,7 +54,10 @@ def describe_exposure(table: str = "") -> str:
 
 
 def _detect_firewall(chains: Chains) -> str:
-    """Return the name of the firewall that filters the host's own ports; "" if none does."""
+    """Return the name of the firewall that filters the host's own ports; "" if none does.
+
+    The result is "ufw", "firewalld", or a phrase that names a default-drop input chain.
+    """
     if Chain("ip", "filter", "ufw-user-input") in chains:
         return "ufw"
     if any(chain.table == "firewalld" for chain in chains):

@@ -65,7 +65,10 @@ class Firewall:
         self._foreign = ForeignChains(table, iptables=not self._legacy.is_default_backend)
 
     def start(self) -> None:
-        """Write the tables, or keep a previous daemon's tables until `finish_restore`."""
+        """Write the tables, or keep a previous daemon's tables until `finish_restore`.
+
+        With `gated`, raises AdmissionUnsupported if the kernel rejects those rules.
+        """
         if self._gated:
             self._prepare_admission()
         families = {family for family, name in list_tables() if name == self._table}
@@ -99,7 +102,10 @@ class Firewall:
             self._write_all()
 
     def set_forward_policy_drop(self, version: int) -> None:
-        """Make the host forward only packets that a rule accepts (forward policy drop)."""
+        """Make the host forward only packets that a rule accepts (forward policy drop).
+
+        Known bridges are let through. Does nothing for IPv6 if IPv6 rules are disabled.
+        """
         if version == IPV6.version and not self._ipv6_enabled:
             return
         family = IPV6.ip if version == IPV6.version else IPV4.ip
@@ -134,7 +140,10 @@ class Firewall:
         self._open_foreign_firewalls()
 
     def _record_bridges(self, bridges: Sequence[BridgeRules]) -> str:
-        """Add the bridges to the desired state, and return the commands that write their rules."""
+        """Add the bridges to the desired state, and return the commands that write their rules.
+
+        For the first IPv6 bridge, the commands include the whole IPv6 table.
+        """
         self._bridges |= {bridge.name: bridge for bridge in bridges}
         commands = self._render_bridges(IPV4, "add", bridges)
         if self._has_ipv6_table:
@@ -145,7 +154,10 @@ class Firewall:
         return "".join(commands)
 
     def remove_bridges(self, names: Iterable[str]) -> None:
-        """Remove the bridges' rules in one transaction."""
+        """Remove the known bridges' rules in one transaction, then update third-party firewalls.
+
+        The IPv6 table is removed with the last IPv6 bridge.
+        """
         removed = [self._bridges.pop(name) for name in names if name in self._bridges]
         if not removed:
             return
@@ -171,7 +183,11 @@ class Firewall:
         return self._ipv6_enabled and any(bridge.subnet6 for bridge in self._bridges.values())
 
     def add_ports(self, rules: Iterable[PortRule]) -> None:
-        """Add rules for published ports; a rule for the same host port replaces the one before."""
+        """Add rules for published ports; a rule for the same host port replaces the one before.
+
+        IPv6 ports are skipped if IPv6 rules are disabled. Also updates the ports that trusted
+        interfaces may reach.
+        """
         commands = []
         direct = self._list_direct_targets()
         for rule in rules:
@@ -203,7 +219,10 @@ class Firewall:
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def _list_direct_targets(self) -> set[tuple[str, str, int]]:
-        """Return the ports that trusted interfaces may reach at the container's address."""
+        """Return the ports that trusted interfaces may reach at the container's address.
+
+        Ports that are published only on loopback don't count.
+        """
         subnets = [
             ip_network(subnet)
             for bridge in self._bridges.values()
@@ -240,7 +259,11 @@ class Firewall:
         self._commit("".join(render_link_element(self._table, "delete", link) for link in removed))
 
     def repair(self, *, rewrite_tables: bool) -> None:
-        """Repair our rules after an external change. Optionally rewrite our tables too."""
+        """Reopen third-party firewalls after an external change.
+
+        With `rewrite_tables`, also logs a warning and rewrites our tables, unless an earlier
+        daemon's tables are still kept.
+        """
         if rewrite_tables and not self._keeps_old_tables:
             log.warning(fields("firewall.restored", table=self._table))
             self._write_all()
@@ -284,9 +307,10 @@ class Firewall:
             self._firewalld.trust(self._bridges, keep=self._keeps_old_tables)
 
     def _commit(self, commands: str) -> None:
-        """Apply commands to our tables; if they are refused, rewrite the tables.
+        """Apply commands to our tables; if they are refused, log it and rewrite the tables.
 
-        While a previous daemon's tables are kept, a rejection is only logged.
+        After a failed rewrite, rewrites at once instead. While a previous daemon's tables are kept,
+        a rejection is only logged.
         """
         if not commands:
             return
@@ -303,7 +327,11 @@ class Firewall:
             self._write_all()
 
     def _write_all(self) -> None:
-        """Rewrite our whole nftables tables, and open other firewalls for our bridges."""
+        """Rewrite our whole nftables tables, and open other firewalls for our bridges.
+
+        Removes an unneeded IPv6 table. Raises RulesetRejected, and then the next change rewrites
+        again.
+        """
         parts = self._render_table(IPV4)
         needs_ipv6 = self._is_ipv6_needed()
         if needs_ipv6:
@@ -323,6 +351,7 @@ class Firewall:
         return render_port_element(self._table, action, rule, gated=self._gated)
 
     def _render_table(self, family: Family) -> list[str]:
+        """Return the commands that recreate one IP version's table with the desired state."""
         parts = [self._render_empty_table(family)]
         parts += self._render_bridges(family, "add", self._bridges.values())
         is_ipv6 = family is IPV6

@@ -58,15 +58,19 @@ class ForeignChains:
         self._cleaned = False  # the rules of earlier versions were deleted
 
     def set_policy_drop(self, family: str) -> None:
-        """Set the policy of iptables' FORWARD chain to drop. Raises OSError."""
+        """Set the policy of iptables' FORWARD chain to drop, and add the marker chain.
+
+        Raises OSError.
+        """
         commit(_make_forward(family, drops=True))
         self._drop_families.add(family)
 
     def allow_bridges(self, bridges: Iterable[str], *, with_ipv6: bool, keep: bool = False) -> None:
         """Make default-drop chains accept exactly these bridges; log rejected changes. Idempotent.
 
-        Set `with_ipv6` only if our IPv6 table exists, or nothing would block unpublished ports.
-        `keep` removes no rules, because more bridges will follow.
+        Also restores FORWARD and DOCKER-USER if `iptables` is set, and updates `has_firewalld`. Set
+        `with_ipv6` only if our IPv6 table exists, or nothing would block unpublished ports. `keep`
+        removes no rules, because more bridges will follow.
         """
         matches = [(direction, name) for name in bridges for direction in ("iifname", "oifname")]
         families = {"ip", "inet", "ip6"} if with_ipv6 else {"ip", "inet"}
@@ -102,7 +106,11 @@ class ForeignChains:
         *,
         keep: bool,
     ) -> list[NftMessage]:
-        """Return the messages that fill our accepting chain and place the jump to it."""
+        """Return the messages that fill our accepting chain and place the jump to it.
+
+        `existing` is None if our chain is missing. Unless `keep`, rules outside `matches` are
+        deleted.
+        """
         own_chain = chain.sibling(self._table)
         changes = [nfchains.add_chain(own_chain)] if existing is None else []
         rules_by_match = {rule.interface: rule for rule in existing or ()}
@@ -135,7 +143,11 @@ class ForeignChains:
         return [nfchains.delete_rule(chain, rule.handle) for rule in jumps]
 
     def _plan_user_chains(self, chains: Chains) -> list[NftMessage]:
-        """Return the messages that restore FORWARD and DOCKER-USER where they are missing."""
+        """Return the messages that restore FORWARD, DOCKER-USER and the jump to it where missing.
+
+        Also records whether an existing FORWARD still has our drop policy, which a restored one
+        then gets.
+        """
         changes = []
         for family in ("ip", "ip6") if _HOST_IPV6.exists() else ("ip",):
             forward = Chain(family, _TABLE, _FORWARD)

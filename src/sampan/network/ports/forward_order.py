@@ -36,9 +36,10 @@ def find_jump(rules: Sequence[ForwardRule], chain: str = USER_CHAIN) -> int | No
 
 
 def find_iptables_position(rules: Sequence[ForwardRule], own_chain: str) -> int | None:
-    """Return where to insert our jump in iptables' FORWARD; None if it is already there.
+    """Return the index after the DOCKER-USER jump; None if our jump is already anywhere below.
 
-    If nothing jumps to DOCKER-USER yet, the caller must insert that jump at the top.
+    If nothing jumps to DOCKER-USER yet, the index is 0, and the caller must insert that jump at the
+    top.
     """
     user_jump = find_jump(rules)
     after = -1 if user_jump is None else user_jump
@@ -47,7 +48,11 @@ def find_iptables_position(rules: Sequence[ForwardRule], own_chain: str) -> int 
 
 
 def find_native_position(rules: Sequence[ForwardRule], own_chain: str) -> int | None:
-    """Return where to insert our jump in a native chain; None if it is already there."""
+    """Return where to insert our jump in a native chain; None if it is already there.
+
+    The position is before the first unconditional drop or reject, or else the end, and before the
+    idle rules that precede it. Other engines' jumps may follow ours.
+    """
     end = next((index for index, rule in enumerate(rules) if rule.ends), len(rules))
     while end and rules[end - 1].idle:
         end -= 1

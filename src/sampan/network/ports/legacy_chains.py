@@ -63,13 +63,14 @@ class LegacyChains:
         return True
 
     def set_policy_drop(self, family: str) -> None:
-        """Set the policy of the FORWARD chain to drop."""
+        """Set the FORWARD policy to drop, if the tool exists. Raises OSError or SubprocessError."""
         if family in self._tools:
             _run(self._tools[family][0], "-P", _CHAIN, "DROP")
 
     def allow_bridges(self, bridges: Iterable[str], *, with_ipv6: bool, keep: bool = False) -> None:
-        """Make a default-drop FORWARD accept exactly these bridges; log failures. Idempotent.
+        """Make a default-drop FORWARD accept exactly these bridges; log failures.
 
+        Idempotent. Names that end in "+" are skipped. Without `with_ipv6`, IPv6 accepts no bridge.
         `keep` removes no rules, because more bridges will follow.
         """
         # a trailing "+" is a wildcard in iptables
@@ -83,7 +84,11 @@ class LegacyChains:
                 log.warning(fields("firewall.legacy", tool=tool, reason=error))
 
     def _reconcile(self, tool: str, bridges: Sequence[str], *, keep: bool) -> None:
-        """Add, move or remove our accepting chain in one IP version's filter table."""
+        """Add, move or remove our accepting chain in one IP version's filter table.
+
+        As the default backend, also ensures DOCKER-USER and the jump to it. Unless `keep`, deletes
+        the rules of earlier versions.
+        """
         listed = [shlex.split(line) for line in _run(tool, "-S").splitlines()]
         rules = [row[2:] for row in listed if row[:2] == ["-A", _CHAIN]]
         chains = {row[1] for row in listed if row[0] == "-N"}

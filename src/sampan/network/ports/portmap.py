@@ -117,7 +117,11 @@ class PortReservations:
         raise HostPortsExhausted
 
     def _list_candidates(self, request: PortRequest) -> Iterator[int]:
-        """Yield the host ports to try: the requested range, or else the ephemeral ports."""
+        """Yield the host ports to try: the requested range, or else the ephemeral ports.
+
+        Ephemeral ports continue after the last one yielded, wrap around, and skip
+        `ip_local_reserved_ports`.
+        """
         if request.host_port:
             yield from range(request.host_port, request.host_port_end + 1)
             return
@@ -153,7 +157,11 @@ class PortReservations:
         return reservations
 
     def _reserve_one(self, proto: str, host_ip: str, port: int) -> Reservation:
-        """Reserve the port on one host address by binding a socket; raise if it is taken."""
+        """Reserve the port on one host address by binding a socket.
+
+        Raises PortAllocated if one of our reservations overlaps it, and PortBindFailed if binding
+        fails.
+        """
         is_ipv6 = ":" in host_ip
         others = [
             other for other in self._reserved.get((proto, port), ()) if (":" in other) == is_ipv6
@@ -176,6 +184,7 @@ class PortReservations:
         """Set the port's forwarding target. Does nothing except in a rootless engine."""
 
     def release(self, reservation: Reservation) -> None:
+        """Close the reservation's socket, if any, and free its port on that address."""
         if reservation.holder:
             reservation.holder.close()
         key = (reservation.proto, reservation.port)
@@ -250,6 +259,7 @@ def _find_inodes(proto: str, port: int) -> set[str]:
 
 
 def _has_socket(process: Path, inodes: set[str]) -> bool:
+    """Return whether the process at this /proc directory has one of the socket inodes open."""
     try:
         descriptors = os.listdir(process / "fd")  # noqa: PTH208 - names are enough
     except OSError:

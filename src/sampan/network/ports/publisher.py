@@ -68,7 +68,7 @@ class Publication(Struct):
     target: PortTarget = field(default_factory=PortTarget)
 
     def build_rules(self) -> list[PortRule]:
-        """Return the firewall rules for the ports that no relay has to carry."""
+        """Return the firewall rules for the ports that have a target address and aren't relayed."""
         rules = []
         for reservation, container_port in self.ports:
             address = self.target.get_address_for(reservation.host_ip)
@@ -112,7 +112,7 @@ class PortPublisher:
         return publication.target if publication else PortTarget()
 
     def choose_relay_target(self, container_id: str, family: socket.AddressFamily) -> str:
-        """Return the container's address for a relay, by preference of the client's IP version.
+        """Return the container's address for a relay, or ""; IPv6 clients fall back to IPv4.
 
         May be called from any thread.
         """
@@ -128,7 +128,9 @@ class PortPublisher:
     ) -> tuple[PublishedPort, ...]:
         """Reserve host ports and write rules for all `requests`, or for none.
 
-        Raises PortAllocated, PortBindFailed, HostPortsExhausted or Unsupported.
+        Adds to the container's ports, and returns only the new ones, one per host address. Deletes
+        tracked UDP flows to them. Raises PortAllocated, PortBindFailed, HostPortsExhausted or
+        Unsupported.
         """
         has_ipv6 = has_host_ipv6()
         reserved: dict[int, list[Reservation]] = {}  # by request index
@@ -227,7 +229,10 @@ class PortPublisher:
     def restore(
         self, container_id: str, target: PortTarget, ports: Sequence[PublishedPort]
     ) -> None:
-        """Adopt the ports published by a previous daemon, whose rules still work."""
+        """Adopt the ports published by a previous daemon, whose rules still work.
+
+        A port that another program has bound meanwhile is logged, and kept without a socket.
+        """
         bindings: list[tuple[Reservation, int]] = []
         for port in ports:
             request = PortRequest(port.proto, port.container_port, port.host_ip, port.host_port)
@@ -270,7 +275,7 @@ class PortPublisher:
         self._switch_traffic(publication)
 
     def _switch_traffic(self, publication: Publication) -> None:
-        """Send what arrives from now on to the publication's target, after its rules changed."""
+        """Point the reservations at the publication's target, and delete tracked UDP flows."""
         self._set_reservation_targets(publication)
         self._delete_udp_flows(publication)
 
@@ -297,7 +302,7 @@ class PortPublisher:
             self._unpublish(publication)
 
     def _unpublish(self, publication: Publication) -> None:
-        """Remove the rules of the ports, and free them on the host."""
+        """Remove the ports' rules and UDP flows; release the reservations even if that fails."""
         try:
             self._firewall.remove_ports(publication.build_rules())
             self._delete_udp_flows(publication)
@@ -329,7 +334,10 @@ class PortPublisher:
         return listeners
 
     def _is_relayed(self, host_ip: str) -> bool:
-        """Return whether ports at this host address need a proxy rather than firewall rules."""
+        """Return whether the host address gets a proxy: any IPv6 one, or all if rules are off.
+
+        Without rules, the `relay` setting decides.
+        """
         return ":" in host_ip if self._firewall.has_rules_for(IPV4.any) else self._relay
 
     def close(self) -> None:
@@ -341,7 +349,11 @@ class PortPublisher:
 
 
 def _matches_request(reservation: Reservation, container_port: int, request: PortRequest) -> bool:
-    """Return whether a published port is the requested one, or was chosen for such a request."""
+    """Return whether a published port is the requested one, or was chosen for such a request.
+
+    A fixed port needs only the same protocol and host port. For a range or any port, the container
+    port must match too, unless the request `is_slot`.
+    """
     if reservation.proto != request.proto:
         return False
     if request.host_port and not request.host_port_end > request.host_port:
@@ -353,14 +365,17 @@ def _matches_request(reservation: Reservation, container_port: int, request: Por
 
 
 def _count_choices(request: PortRequest) -> int:
-    """Return how many ports would satisfy the request, to serve narrow requests first."""
+    """Return a sort key that serves narrow requests first: a range's width, 0 for a fixed port.
+
+    A request for any port sorts last.
+    """
     if not request.host_port:
         return _EPHEMERAL_CHOICES
     return max(request.host_port_end - request.host_port, 0)
 
 
 def has_host_ipv6() -> bool:
-    """Return whether the host has IPv6 addresses, at least its own loopback's."""
+    """Return whether the host has the IPv6 loopback address."""
     try:
         return _LOOPBACK6 in _HOST_IPV6.read_text()
     except OSError:
@@ -372,8 +387,9 @@ def choose_host_addresses(
 ) -> list[str]:
     """Return the host addresses on which to publish a port.
 
-    Raises Unsupported if neither a rule nor a relay can reach the container from the requested
-    address.
+    A default of 0.0.0.0 also publishes on `::` where IPv6 can be served, and only there if the
+    container has no IPv4 address. Raises Unsupported if neither a rule nor a relay can reach the
+    container from the requested address.
     """
     address = ip_address(request.host_ip or default)
     host_ip = str((address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address)

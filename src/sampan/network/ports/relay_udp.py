@@ -76,7 +76,11 @@ class UdpRelay:
                     flow.socket.send(data)
 
     def _ensure_flow(self, key: tuple[ClientAddress, bytes]) -> Flow | None:
-        """Return the client's flow to the container, opening one if needed; None if that fails."""
+        """Return the client's flow to the container, opening one if needed.
+
+        A flow to an outdated address is replaced. Returns None if there is no target address, free
+        slot or socket.
+        """
         address = self._target()
         existing = self._flows.get(key)
         if existing and existing.address == address:
@@ -117,6 +121,7 @@ class UdpRelay:
                 self._listener.sendmsg([data], ancillary, 0, client)
 
     def _close_idle_flows(self) -> None:
+        """Close the flows idle for `IDLE_TIMEOUT_S`, and schedule another sweep if any remain."""
         cutoff = time.monotonic() - IDLE_TIMEOUT_S
         for key in [key for key, flow in self._flows.items() if flow.heard_at <= cutoff]:
             self._close_flow(key)

@@ -31,7 +31,7 @@ class Relays:
         self._relays: dict[str, dict[ListenerKey, TcpRelay | UdpRelay]] = {}
 
     async def ensure(self, container_id: str, ports: Sequence[PublishedPort]) -> None:
-        """Restart the container's relays, unless NAT rules serve all its ports."""
+        """Restart the container's relays if a port is IPv6, or for any port with `relays_ipv4`."""
         if any(self._relays_ipv4 or ":" in port.host_ip for port in ports):
             await self.stop(container_id)
             await self.sync(container_id, {})

@@ -179,6 +179,10 @@ def render_removal(family: Family, table: str) -> str:
 def render_bridge_elements(
     family: Family, table: str, action: str, bridge: BridgeRules
 ) -> list[str]:
+    """Return the commands that "add" or "delete" the bridge's elements in our sets and maps.
+
+    An internal bridge gets no masquerading, source address or trusted interfaces.
+    """
     name = f'"{bridge.name}"'
     is_ipv4 = family is IPV4
     subnet = bridge.subnet if is_ipv4 else bridge.subnet6
@@ -215,6 +219,11 @@ def render_direct_element(table: str, action: str, target: tuple[str, str, int])
 
 
 def render_port_element(table: str, action: str, rule: PortRule, *, gated: bool = False) -> str:
+    """Render the nft commands that "add" or "delete" a port in `ports` or `addrports`.
+
+    A specific host address selects `addrports`. With `gated`, the matching admission set changes
+    too.
+    """
     family = get_family(rule.host_ip)
     key = f"{rule.proto} . {rule.host_port}"
     name = "ports"

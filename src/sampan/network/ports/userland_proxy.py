@@ -64,6 +64,7 @@ class TcpRelay:
             self._listener.close()
 
     async def aclose(self) -> None:
+        """Close the listening socket, and abort all connections."""
         self.close_listener()
         for task in self._clients:
             task.cancel()
@@ -99,7 +100,10 @@ class TcpRelay:
             self.start()
 
     async def _serve(self, client: socket.socket) -> None:
-        """Proxy one client to the container, then close both connections; log failures."""
+        """Proxy one client to the container, then close both connections; log failures.
+
+        Sends the PROXY protocol header first, if it is enabled.
+        """
         downstream = RelayPeer()
         upstream = RelayPeer()
         downstream.other = upstream
@@ -120,8 +124,9 @@ class TcpRelay:
             client.close()
 
     async def _connect(self, upstream: "RelayPeer") -> None:
-        """Connect to the container, retrying for REFUSED_RETRY_TIMEOUT_S: the client is already
-        accepted.
+        """Connect to the container, retrying refusals for `REFUSED_RETRY_TIMEOUT_S`.
+
+        The client is already accepted, so it would not see the refusal.
         """
         deadline = self._loop.time() + REFUSED_RETRY_TIMEOUT_S
         while True:
@@ -146,6 +151,7 @@ class RelayPeer(asyncio.Protocol):
         self.got_eof = False  # EOF was received
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Store the transport; reading pauses until both sides are connected."""
         assert isinstance(transport, asyncio.Transport)
         self.transport = transport
         if self.other.transport:
@@ -173,6 +179,7 @@ class RelayPeer(asyncio.Protocol):
             self.other.transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Close the other side once its buffer is flushed, and complete `closed`."""
         if self.other.transport:
             self.other.transport.close()  # flushes buffered data first
         if not self.closed.done():

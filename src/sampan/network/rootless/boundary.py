@@ -29,7 +29,7 @@ class RootlessNamespaces:
         self.ports = RootlessPortReservations(netns)
 
     def enter(self) -> None:
-        """Move the calling thread into the engine's namespace permanently."""
+        """Move the calling thread into the engine's namespace permanently; bring up loopback."""
         switch_netns(open_netns(self._netns))
         with Netlink() as netlink:
             netlink.execute(set_up(sandbox.LOOPBACK_INDEX))

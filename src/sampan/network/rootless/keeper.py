@@ -90,7 +90,11 @@ class Keeper:
     async def _handle_request(
         self, request: list[object], requested_ports: set[PortKey]
     ) -> list[object]:
-        """Handle one request, and update the connection's `requested_ports`."""
+        """Handle one request, and update the connection's `requested_ports`.
+
+        `hello` waits until the uplink's status is known. All requests but `hello` and `hold` return
+        [], even unknown ones.
+        """
         match request:
             case ["hello"]:
                 await self._uplink.status_known.wait()
@@ -122,6 +126,7 @@ class Keeper:
 
 
 async def _run(listener: socket.socket, netns: Path) -> None:
+    """Enter `netns`, leaving one thread in the host's namespace, and serve until SIGTERM."""
     host_thread = ThreadPoolExecutor(1, "host")
     host_thread.submit(os.getpid).result()  # starts the thread while still in the host's namespace
     libc.setns(open_netns(netns), libc.CLONE_NEWNET)

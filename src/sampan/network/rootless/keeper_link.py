@@ -56,6 +56,11 @@ class RootlessPortReservations(PortReservations):
         return self._problem
 
     def _bind(self, proto: str, host_ip: str, port: int) -> None:
+        """Wait for the keeper, have it bind the port, and remember the port for its successors.
+
+        Raises Unsupported except for TCP and UDP, Unavailable without a keeper, and OSError if
+        binding fails.
+        """
         if proto not in {"tcp", "udp"}:
             raise Unsupported(f"a rootless engine publishes TCP and UDP, not {proto}")
         self.wait_for_keeper()
@@ -65,12 +70,14 @@ class RootlessPortReservations(PortReservations):
             self._targets[proto, host_ip, port] = None
 
     def set_target(self, reservation: Reservation, address: str, port: int) -> None:
+        """Remember the port's target and send it to the keeper, ignoring a failure to send."""
         key = (reservation.proto, reservation.host_ip, reservation.port)
         with self._lock, suppress(OSError):  # `_connect` replays it to the next keeper
             self._targets[key] = (address, port)
             self._request("lead", *key, address, port)
 
     def release(self, reservation: Reservation) -> None:
+        """Free the port here and in the keeper; an unreachable keeper is ignored."""
         super().release(reservation)
         key = (reservation.proto, reservation.host_ip, reservation.port)
         with self._lock, suppress(OSError):
@@ -134,7 +141,10 @@ class RootlessPortReservations(PortReservations):
                 log.warning(fields("keeper ended, starting another"))
 
     def _connect(self) -> None:
-        """Connect to the keeper, starting one if none listens, and give it all ports."""
+        """Connect to the keeper, starting one if none listens, and give it all ports and targets.
+
+        Records the uplink's problem. A port that can't be bound again is only logged.
+        """
         if self._channel is not None:
             self._channel.close()
         if self._pidfd >= 0:

@@ -47,7 +47,10 @@ class Uplink:
         self.problem = ""
 
     async def supervise(self) -> None:
-        """Run the first program that works, and restart it when it exits, until cancelled."""
+        """Run the first program that works, and restart it when it exits, until cancelled.
+
+        If none works, sets `problem` and retries with exponential backoff.
+        """
         delay_s = RETRY_DELAY_S
         while True:
             failed = []
@@ -63,7 +66,11 @@ class Uplink:
             delay_s = min(delay_s * 2, MAX_RETRY_DELAY_S)
 
     async def _run(self, name: str) -> bool:
-        """Run a program until it exits; return False, killing it, if no default route appears."""
+        """Run a program until it exits; return False, killing it, if no default route appears.
+
+        Once the route exists, clears `problem` and sets `status_known`. Cancellation kills the
+        program.
+        """
         args = [
             str(self._netns) if argument == "NETNS" else argument
             for argument in _ARGUMENTS[name].split()

@@ -40,7 +40,10 @@ def list_properties(limits: CgroupLimits) -> dict[str, int | bytes]:
 
 
 def build_scope_annotations(resources: Mapping[str, Any]) -> dict[str, str]:
-    """Return annotations that make crun and runc pass the limits, except cpusets, to systemd."""
+    """Return annotations that make crun and runc pass the limits, except cpusets, to systemd.
+
+    `resources` is the OCI `linux.resources` object; a missing PID limit becomes unlimited.
+    """
     memory = resources.get("memory", {})
     cpu = resources.get("cpu", {})
     limits = CgroupLimits(
@@ -58,7 +61,7 @@ def build_scope_annotations(resources: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _compute_quota_per_second_us(quota: str, period_us: int) -> int:
-    """Convert a quota to microseconds for each second, rounded up to systemd's steps."""
+    """Convert a quota to microseconds per second, rounded up to 10 ms; "max" is `INFINITY`."""
     if quota == "max":
         return INFINITY
     quota_us = int(quota) * 1_000_000 // period_us

@@ -84,7 +84,11 @@ def parse_profile(text: str) -> Mapping[str, Any]:
 
 
 def check_profile(text: str) -> None:
-    """Raise InvalidArgument unless the client's text is a profile in Docker's format."""
+    """Raise InvalidArgument unless the client's text is a profile in Docker's format.
+
+    `architectures` and `archMap` are mutually exclusive, and each rule needs exactly one of `name`
+    and `names`.
+    """
     try:
         checked = msgspec.json.decode(text, type=_Profile)
     except msgspec.MsgspecError as error:
@@ -129,6 +133,10 @@ def resolve_profile(
 
 
 def _list_architectures(profile: Mapping[str, Any], native: str) -> list[str]:
+    """Return the profile's `architectures`, or else `native` and its `archMap` subarchitectures.
+
+    Without either, the list is empty.
+    """
     if profile.get("architectures"):
         return list(profile["architectures"])
     for entry in profile.get("archMap") or ():
@@ -165,7 +173,7 @@ def _parse_kernel_version(text: str) -> tuple[int, int]:
 
 
 def _strip_conditions(rule: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the seccomp rule in OCI's form, without `includes` and `excludes`."""
+    """Return the seccomp rule in OCI's form: `names`, `action`, and any `args` or `errnoRet`."""
     names = rule.get("names") or [rule["name"]]
     oci_rule: dict[str, Any] = {"names": list(names), "action": rule["action"]}
     if rule.get("args"):
@@ -182,7 +190,11 @@ class SeccompPrograms:
         self._compile_cached = lru_cache(MAX_CACHED_PROFILES)(_compile)
 
     def annotate_config(self, config: Path) -> None:
-        """Put the compiled profile into a bundle's config.json (for crun). Blocks; thread-safe."""
+        """Put the compiled profile into a bundle's config.json (for crun).
+
+        Blocks; thread-safe. The file is unchanged if it has no profile, is already annotated, or
+        compiling fails.
+        """
         spec = msgspec.json.decode(config.read_bytes())
         profile = spec.get("linux", {}).get("seccomp")
         annotations = spec.setdefault("annotations", {})
@@ -199,7 +211,7 @@ class SeccompPrograms:
 
 
 def _compile(profile: bytes) -> str:
-    """Compile a seccomp profile's JSON to BPF in base64; return "" if that fails."""
+    """Compile a seccomp profile's JSON to BPF in base64; log a failure and return ""."""
     try:
         return base64.b64encode(compile_filter(msgspec.json.decode(profile))).decode()
     except SampanError as error:  # the runtime compiles it, and reports what is wrong

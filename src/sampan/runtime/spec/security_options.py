@@ -35,7 +35,10 @@ class InvalidSecurityOption(InvalidArgument):
 
 
 def check_options(options: Iterable[str] | None) -> None:
-    """Raise InvalidSecurityOption for an option that would have no effect."""
+    """Raise InvalidSecurityOption for an unknown option, a missing value or an invalid boolean.
+
+    The boolean options and `disable` need no value.
+    """
     for text in options or ():
         if text == _SYSTEM_PATHS_OPTION:
             continue
@@ -47,7 +50,7 @@ def check_options(options: Iterable[str] | None) -> None:
 
 
 def find_value(options: Iterable[str] | None, option_name: str) -> str | None:
-    """Return the last value of an option; None when it isn't given."""
+    """Return an option's last value: "true" if it has no value, None if it isn't given."""
     last_value = None
     for name, separator, value in map(_split_option, options or ()):
         if name == option_name:

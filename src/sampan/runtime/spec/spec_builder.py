@@ -97,7 +97,8 @@ def load_defaults() -> Mapping[str, Any]:
 def build_spec(inputs: SpecInput) -> dict[str, Any]:
     """Return the whole config.json.
 
-    Raises InvalidArgument for an unknown capability, or an ID outside the engine's user namespace.
+    The init process and the hostname are omitted if the PID or UTS namespace is shared. Raises
+    InvalidArgument for an unknown capability, or an ID outside the engine's user namespace.
     """
     if inputs.namespaces.pid != PRIVATE_NAMESPACE:  # it would not be the first process
         inputs = replace(inputs, init_path="")
@@ -121,7 +122,10 @@ def build_spec(inputs: SpecInput) -> dict[str, Any]:
 
 
 def build_process(inputs: SpecInput) -> dict[str, Any]:
-    """Return the spec's `process` member; an exec starts from a copy of it."""
+    """Return the spec's `process` member; an exec starts from a copy of it.
+
+    With `init_path`, the command runs under the init process. `host.Umask` overrides `umask`.
+    """
     args = list(inputs.args)
     if inputs.init_path:
         args = [*load_defaults()["init_argv_prefix"], *args]
@@ -168,6 +172,7 @@ def list_capabilities(host: HostSettings, host_limits: HostLimits) -> list[str]:
 
 
 def build_capability_sets(names: list[str]) -> dict[str, list[str]]:
+    """Return OCI capability sets with `names` in all but the inheritable and ambient sets."""
     return {
         "bounding": names,
         "effective": names,
@@ -178,6 +183,10 @@ def build_capability_sets(names: list[str]) -> dict[str, list[str]]:
 
 
 def _build_mounts(inputs: SpecInput) -> list[dict[str, Any]]:
+    """Return the OCI mounts: defaults that aren't replaced, the init binary, then the user's.
+
+    /dev/mqueue is omitted if a container with a user namespace shares the host's IPC namespace.
+    """
     destinations = {mount.destination.rstrip("/") or "/" for mount in inputs.mounts}
     mounts = []
     for mount in load_defaults()["mounts"]:
@@ -215,6 +224,7 @@ def _adjust_default_mount(inputs: SpecInput, mount: Mapping[str, Any]) -> dict[s
 
 
 def _build_shm(inputs: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the /dev/shm mount: a bind mount of `shm_path`, or else a tmpfs of `ShmSize`."""
     destination = mount["destination"]
     if inputs.shm_path:
         return _render_mount(SpecMount("bind", inputs.shm_path, destination, ("rbind", "rprivate")))
@@ -228,6 +238,7 @@ def _render_mount(mount: SpecMount) -> dict[str, Any]:
 
 
 def _build_linux(inputs: SpecInput) -> dict[str, Any]:
+    """Return the spec's `linux` member; the default masked paths include the thermal paths."""
     host = inputs.host
     masked = [*load_defaults()["masked_paths"], *inputs.facts.thermal_paths]
     linux: dict[str, Any] = {
@@ -257,6 +268,7 @@ def _render_id_ranges(ranges: Iterable[IdRange]) -> list[dict[str, int]]:
 
 
 def _build_namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
+    """Return the OCI entries for a new mount namespace and each namespace that isn't the host's."""
     entries = [{"type": "mount"}]
     for kind in ("user", "network", "uts", "pid", "ipc", "cgroup"):
         path = getattr(namespaces, kind)
@@ -267,6 +279,7 @@ def _build_namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
 
 
 def _build_resources(inputs: SpecInput) -> dict[str, Any]:
+    """Return `linux.resources` with the device rules and the supported per-device I/O limits."""
     resources = limits.build_resources(inputs.host, inputs.facts)
     devices = {
         name: limits
@@ -280,6 +293,10 @@ def _build_resources(inputs: SpecInput) -> dict[str, Any]:
 
 
 def _build_device_rules(inputs: SpecInput) -> list[dict[str, Any]]:
+    """Return the device cgroup rules: defaults, added devices, then `DeviceCgroupRules`.
+
+    A privileged container gets a single rule that allows everything.
+    """
     if inputs.host.Privileged:
         return [{"allow": True, "access": "rwm"}]
     rules = [dict(rule) for rule in load_defaults()["device_cgroup"]]
@@ -333,6 +350,11 @@ def build_default_sysctls(ids: IdMap | None) -> dict[str, str]:
 
 
 def _build_sysctls(inputs: SpecInput) -> dict[str, str]:
+    """Return the default sysctls and `kernel.domainname`, overridden by the container's own.
+
+    The defaults are omitted on the host network and in a rootless engine. The domain name needs a
+    private UTS namespace.
+    """
     # in a user namespace the engine writes the defaults itself: see NetworkSettings.sysctls
     has_defaults = inputs.namespaces.network != HOST_NAMESPACE and not inputs.facts.privileges.ids
     sysctls = build_default_sysctls(inputs.ids) if has_defaults else {}
@@ -343,7 +365,7 @@ def _build_sysctls(inputs: SpecInput) -> dict[str, str]:
 
 
 def _choose_propagation(mounts: tuple[SpecMount, ...]) -> str:
-    """Return the propagation that the root needs so that mounts can be shared or slave."""
+    """Return the root propagation that shared or slave mounts need: "shared", "rslave" or ""."""
     options = {option for mount in mounts for option in mount.options}
     if options & {"shared", "rshared"}:
         return "shared"

@@ -101,7 +101,11 @@ def list_info_warnings(unsupported: Collection[str]) -> list[str]:
 
 
 def discard_unsupported(resources: R, unsupported: Collection[str]) -> tuple[R, list[str]]:
-    """Return the limits without the unsupported ones, and dockerd's warnings for those. Pure."""
+    """Return the limits without the unsupported ones, and dockerd's warnings for those.
+
+    Pure. There is no warning for a value of -1 (unlimited), or for swap if the memory limit is
+    discarded too.
+    """
     defaults = Resources()
     discarded = [name for name in _V1_FILES if name in unsupported and getattr(resources, name)]
     if not discarded:

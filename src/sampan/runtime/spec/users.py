@@ -46,8 +46,9 @@ def resolve_user(
 ) -> ProcessUser:
     """Resolve `name|uid[:name|gid]`, empty for root, in the container's files. Blocks.
 
-    The primary group is among the additional ones: a set-group-id program would drop it otherwise,
-    and get past files that deny that group (CVE-2022-36109).
+    A uid without an entry gets gid 0 and the home "/". An explicit group replaces the user's
+    memberships in /etc/group. The primary group is among the additional ones: a set-group-id
+    program would drop it otherwise, and get past files that deny that group (CVE-2022-36109).
 
     Raises UnknownUser, UnknownGroup and IdOutOfRange.
     """
@@ -98,7 +99,10 @@ def _find_by_name(rows: list[list[str]], name: str) -> list[str] | None:
 
 
 def _resolve_group(groups: list[list[str]], group: str) -> int:
-    """Return the gid for a group's name or number, given the rows of /etc/group."""
+    """Return the gid for a group's name or number, given the rows of /etc/group.
+
+    A number needs no entry. Raises UnknownGroup and IdOutOfRange.
+    """
     gid = _parse_id(group)
     if gid is not None:
         return gid
@@ -111,7 +115,10 @@ def _resolve_group(groups: list[list[str]], group: str) -> int:
 def read_rows(
     rootfs: Path, path: str, *, columns: int, max_bytes: int = _MAX_FILE_BYTES
 ) -> list[list[str]]:
-    """Return the well-formed rows of `etc/passwd` or `etc/group`; none if the file is missing."""
+    """Return the well-formed rows in the first `max_bytes` of `etc/passwd` or `etc/group`.
+
+    A file that is missing, unreadable or not a regular file has no rows.
+    """
     try:
         fd = open_regular_beneath(rootfs, path)
     except OSError:

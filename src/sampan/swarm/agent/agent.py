@@ -83,7 +83,7 @@ class Agent(Collaborator, kw_only=True):
             await self.worker.close()
 
     async def _try_session(self) -> None:
-        """Pick a manager and run one session with it; log any failure."""
+        """Pick a manager and run one session; a failure is logged and recorded, not raised."""
         try:
             link = self.managers.pick()
         except SampanError as error:
@@ -105,7 +105,11 @@ class Agent(Collaborator, kw_only=True):
             self._connected = False
 
     async def _run_session(self, link: ManagerLink) -> None:
-        """Run one session. Return if the manager announces its shutdown; otherwise raise."""
+        """Run one session, which handles messages and sends heartbeats and reports.
+
+        If the manager announces its shutdown, deprioritizes it, resets the backoff and returns.
+        Otherwise raises, SessionEnded if the stream ends or doesn't begin with `Welcome`.
+        """
         hello = Hello(
             description=await self.executor.describe(),
             revision=self._revision,
@@ -137,7 +141,12 @@ class Agent(Collaborator, kw_only=True):
     async def _handle_messages(
         self, messages: AsyncIterator[Down], logs: LogPublisher, link: ManagerLink, session: str
     ) -> None:
-        """Handle messages until `ManagerShutdown`. Raises SessionEnded if the stream ends first."""
+        """Handle messages until `ManagerShutdown`.
+
+        Raises SessionEnded if the stream ends first. Applies assignments, node updates, manager
+        addresses and log subscriptions, and acknowledges barriers. An assignment also advances the
+        revision and resets the backoff. Other messages are ignored.
+        """
         async with aclosing(coalesce_messages(messages)) as coalesced:
             async for message in coalesced:
                 match message:
@@ -179,7 +188,7 @@ class Agent(Collaborator, kw_only=True):
 
 
 def enqueue_message(pending: list[Down], message: Down) -> None:
-    """Append a message; its networks replace those of the first waiting assignment."""
+    """Append a message; an assignment's networks move to the first waiting assignment, if any."""
     if isinstance(message, Assigned) and message.networks is not None:
         for index, earlier in enumerate(pending):
             if isinstance(earlier, Assigned):

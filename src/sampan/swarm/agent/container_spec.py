@@ -122,6 +122,7 @@ def make_labels(task: Task, node: Node) -> dict[str, str]:
 
 
 def expand_environment(task: Task, expander: TemplateExpander) -> list[str] | None:
+    """Return the spec's `Env` with templates expanded; an unset or empty one is unchanged."""
     env = get_container_spec(task).Env
     return env and [expander.expand(entry, "env") for entry in env]
 
@@ -142,7 +143,7 @@ def list_host_ports(task: Task) -> tuple[PortConfig, ...]:
 
 
 def get_stop_grace_s(task: Task) -> int:
-    """Return the seconds between the stop signal and the kill."""
+    """Return the whole seconds between the stop signal and the kill; 10 by default."""
     grace_ns = task.spec.ContainerSpec.StopGracePeriod if task.spec.ContainerSpec else None
     return (DEFAULT_STOP_GRACE_NS if grace_ns is None else grace_ns) // 1_000_000_000
 
@@ -157,6 +158,11 @@ def _make_host_settings(
     log_driver: DriverConfig | None,
     files: Sequence[MountedFile],
 ) -> HostSettings:
+    """Build the task's HostConfig: limits, mounts, port bindings, devices, security and DNS.
+
+    The task's log driver overrides `log_driver`. `files` become read-only bind mounts. Devices and
+    named resources with CDI names become one CDI device request.
+    """
     container = get_container_spec(task)
     resources = task.spec.Resources or ResourceRequirements()
     limits = resources.Limits
@@ -227,7 +233,11 @@ def parse_device(text: str) -> DeviceMapping:
 
 
 def _expand_mounts(container: ServiceContainer, expander: TemplateExpander) -> Iterator[Mount]:
-    """Yield the mounts with templates expanded. Raises Unsupported for npipe and cluster mounts."""
+    """Yield the mounts with templates expanded in source, target and volume labels.
+
+    The type defaults to volume, and the move option is stripped. Raises Unsupported for npipe and
+    cluster mounts.
+    """
     for mount in map(strip_move_option, container.Mounts or ()):
         if mount.Type in {"npipe", "cluster"}:
             raise Unsupported(f"mounts of type {mount.Type} aren't supported")
@@ -247,6 +257,7 @@ def _expand_mounts(container: ServiceContainer, expander: TemplateExpander) -> I
 
 
 def _make_file_mount(file: MountedFile) -> Mount:
+    """Return a read-only, private bind mount of the file."""
     return Mount(
         Type="bind",
         Source=file.host_path,
@@ -257,6 +268,10 @@ def _make_file_mount(file: MountedFile) -> Mount:
 
 
 def _list_security_options(privileges: PrivilegeSettings | None) -> Iterator[str]:
+    """Yield `--security-opt` values for no-new-privileges, seccomp, AppArmor and SELinux.
+
+    Default modes yield nothing. Raises InvalidArgument for an undecodable seccomp profile.
+    """
     if privileges is None:
         return
     if privileges.NoNewPrivileges:
@@ -279,7 +294,7 @@ def _list_security_options(privileges: PrivilegeSettings | None) -> Iterator[str
 
 
 def _decode_profile(profile: str) -> str:
-    """Decode a seccomp profile from the API's base64."""
+    """Decode a seccomp profile from the API's base64. Raises InvalidArgument."""
     try:
         return msgspec.convert(profile, bytes, strict=False).decode()
     except (msgspec.ValidationError, UnicodeDecodeError) as error:
@@ -298,12 +313,12 @@ def _convert_hosts(entries: Sequence[str]) -> Iterator[str]:
 
 
 def _choose_network_mode(networks: Sequence[TaskAttachment]) -> str:
-    """Return the first network's id, or the default bridge if there is none."""
+    """Return the first network's id, or "default" if there is none."""
     return networks[0].network_id if networks else "default"
 
 
 def _make_endpoints(task: Task) -> dict[str, EndpointSettings] | None:
-    """Return the endpoints by network id, or None if the network mode is sufficient."""
+    """Return the endpoints by network id; None for no network or a single predefined one."""
     return {
         attachment.network_id: _make_endpoint(attachment)
         for index, attachment in enumerate(task.networks)
@@ -312,6 +327,7 @@ def _make_endpoints(task: Task) -> dict[str, EndpointSettings] | None:
 
 
 def _make_endpoint(attachment: TaskAttachment) -> EndpointSettings:
+    """Return settings with the first address of each IP version, and a MAC derived from IPv4."""
     ips = [text.partition("/")[0] for text in attachment.addresses]
     ipv4 = next((text for text in ips if ip_address(text).version == 4), "")
     ipv6 = next((text for text in ips if ip_address(text).version == 6), "")
@@ -325,4 +341,5 @@ def _make_endpoint(attachment: TaskAttachment) -> EndpointSettings:
 
 
 def _format_port(port: PortConfig) -> str:
+    """Return the target port as "80/tcp"; the protocol defaults to TCP."""
     return f"{port.TargetPort}/{port.Protocol or 'tcp'}"

@@ -16,7 +16,11 @@ class Dependencies:
         self.log_driver: DriverConfig | None = None  # the swarm's default
 
     def apply(self, assigned: Assigned) -> frozenset[str]:
-        """Apply an assignment, and return the ids of new or changed secrets and configs."""
+        """Apply an assignment, and return the ids of new or changed secrets and configs.
+
+        Also stores its credentials and default log driver. A complete assignment replaces
+        everything.
+        """
         previous = dict(self._files)
         if assigned.complete:
             self._files.clear()

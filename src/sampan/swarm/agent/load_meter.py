@@ -57,7 +57,10 @@ class LoadMeter:
                     log.exception(fields("task.metering_broke", task=manager.task.id))
 
     async def _measure(self, manager: TaskManager) -> None:
-        """Measure the task's CPU load and connection rate, and report them if they changed."""
+        """Sample the task's usage; if CPU load or connection rate changed enough, report both.
+
+        The report also updates the manager's status. The first sample is only a baseline.
+        """
         usage = await manager.controller.measure_usage()
         now_ns = self._clock.monotonic_ns()
         task = manager.task

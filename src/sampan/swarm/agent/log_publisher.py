@@ -80,7 +80,10 @@ class LogPublisher:
     async def _read_task(
         self, task: Task, request: LogsWanted, queue: LogBatchQueue
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
-        """Yield batches of the task's log lines; put an error's message into `queue`."""
+        """Yield nonempty batches of the task's log lines; put an error's message into `queue`.
+
+        A missing container is only logged.
+        """
         try:
             async with aclosing(self._executor.stream_logs(task, request.options)) as records:
                 async for batch in records:
@@ -95,7 +98,11 @@ class LogPublisher:
             await queue.put(f"logs of task {task.id} can't be read")
 
     async def _forward(self, subscription: str, queue: LogBatchQueue, readers: int) -> None:
-        """Send queued batches to the manager until all readers end or nobody listens."""
+        """Send queued batches to the manager until all readers end or nobody listens.
+
+        Waiting lines and errors are combined up to the batch limits. The last message has `ended`
+        set.
+        """
         while True:
             log_lines: list[TaskLogLine] = []
             errors: list[str] = []

@@ -25,7 +25,7 @@ class StatusQueue:
         self._pending.pop(task_id, None)
 
     async def wait_for_batch(self) -> tuple[TaskReport, ...]:
-        """Wait for at least one report; reports stay queued until they are acknowledged."""
+        """Wait for reports and return up to `MAX_BATCH_SIZE`; they remain until acknowledged."""
         while not self._pending:
             self._wakeup.clear()
             await self._wakeup.wait()

@@ -84,7 +84,11 @@ def finish_step(
     observed: ObservedTask,
     now_ns: int,
 ) -> TaskStatus:
-    """Return the status after `step` was done or failed; `observed` is the container's state."""
+    """Return the status after `step` was done or failed; `observed` is the container's state.
+
+    A failure that is retried sets only `err`. Any other failure ends the task: FAILED from STARTING
+    on, else REJECTED. TaskExited also sets the exit code.
+    """
     status = _add_observed(status, observed)
     if failure is None:
         return _set_state(status, *_RESULT_STATES[step], now_ns)
@@ -98,13 +102,14 @@ def finish_step(
 
 
 def needs_retry(step: TaskStep, failure: SampanError | None) -> bool:
-    """Return whether the failed step must be retried after a delay."""
+    """Return whether the failure is DependencyNotReady, or a stop error other than TaskExited."""
     if failure is None or isinstance(failure, TaskExited):
         return False
     return isinstance(failure, DependencyNotReady) or step is TaskStep.STOP
 
 
 def _set_state(status: TaskStatus, state: TaskState, message: str, now_ns: int) -> TaskStatus:
+    """Return the status with the new state, message and timestamp, and without its error."""
     return replace(status, state=state, message=message, err="", timestamp_ns=now_ns)
 
 
@@ -118,6 +123,7 @@ def _add_observed(status: TaskStatus, observed: ObservedTask) -> TaskStatus:
 
 
 def _set_exit_code(status: TaskStatus, exit_code: int) -> TaskStatus:
+    """Return the status with the container's exit code set and its PID cleared."""
     container = status.container or ContainerStatus()
     container = replace(container, exit_code=exit_code, pid=0)
     return replace(status, container=container)

@@ -35,10 +35,10 @@ class StopBarrier:
         self._session = None
 
     async def wait_for_withdrawal(self, task: Task) -> None:
-        """Wait up to WITHDRAWAL_TIMEOUT_S until no node routes to the task, then for in-flight
-        connections.
+        """Wait until no node routes to the task, then briefly for in-flight connections.
 
-        Returns immediately without a session, or if the task has no service or no networks.
+        Errors and the timeout `WITHDRAWAL_TIMEOUT_S` are ignored. Returns immediately without a
+        session, or if the task has no service or no networks.
         """
         if self._session is None or not task.service_id or not task.networks:
             return

@@ -51,7 +51,11 @@ class TaskManager:
         self._signal_if_stopping()
 
     def update(self, task: Task) -> None:
-        """Apply a newer version of the task, and wake the step loop."""
+        """Apply a newer version of the task, and wake the step loop.
+
+        Adopts the task's status if it is ahead of ours and not terminal. Interrupts the running
+        step if the task must stop.
+        """
         self.task = task
         if task.status.state > self.status.state and not is_terminal_state(task.status.state):
             self.status = task.status  # reported before a daemon restart, but not saved locally
@@ -90,7 +94,10 @@ class TaskManager:
             log.exception(fields("task.renewal_broke", task=self.task.id))
 
     async def _run_step(self, step: TaskStep) -> bool:
-        """Do one step and report its status; return False if it must be retried after a delay."""
+        """Do one step and report its status; return False if it must be retried after a delay.
+
+        Errors become part of the status. An interrupted step reports no result, and returns True.
+        """
         await self._set_status(steps.enter_step(self.status, step, self._clock.now_ns()))
         failure: SampanError | None = None
         try:
@@ -107,7 +114,10 @@ class TaskManager:
         return not steps.needs_retry(step, failure)
 
     async def _call_controller(self, step: TaskStep) -> bool:
-        """Call the controller for a step; return False if a stop request interrupted it."""
+        """Call the controller for a step; return False if a stop request interrupted it.
+
+        Stopping a running task first awaits `before_stop`.
+        """
         match step:
             case TaskStep.ACCEPT:
                 return True
@@ -136,7 +146,7 @@ class TaskManager:
             return ObservedTask()
 
     async def _set_status(self, status: TaskStatus) -> None:
-        """Set the status and, if it changed, save and report it."""
+        """Set the status and, if it changed, pass it to `on_status`; log a change of state."""
         if status == self.status:
             return
         if status.state != self.status.state:

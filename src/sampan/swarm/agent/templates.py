@@ -71,7 +71,8 @@ class TemplateExpander:
     ) -> str:
         """Expand a secret or config. Raises TemplateNotExpanded.
 
-        `secret` and `config` look up the content of the task's files by target name.
+        `secret` and `config` look up the content of the task's files by target name. An unknown
+        target is an error, while an unknown `env` variable is "".
         """
         functions: Functions = {
             **FUNCTIONS,

@@ -66,7 +66,8 @@ class Worker:
     async def apply(self, assigned: Assigned) -> None:
         """Apply an assignment: networks, then secrets and configs, then tasks.
 
-        A complete assignment also removes all tasks and task containers that it does not list.
+        File updates and task removals continue in the background. A complete assignment also
+        removes all tasks and task containers that it does not list.
         """
         if assigned.networks is not None:
             await self._executor.apply_networks(assigned.networks)
@@ -96,9 +97,11 @@ class Worker:
     # --- one task ---------------------------------------------------------------------------------
 
     async def _assign(self, task: Task) -> None:
-        """Start managing a new task, or pass an update on to the task's manager.
+        """Save and start managing a new task, or pass an update on to the task's manager.
 
-        If the task is still being removed, the assignment is deferred until the removal finishes.
+        A new task that can't be saved is rejected. An update is saved if its desired state changed,
+        and the local status is reported again if the manager's lags. If the task is still being
+        removed, the assignment is deferred until the removal finishes.
         """
         manager = self._managers.get(task.id)
         if manager is None:
@@ -162,7 +165,10 @@ class Worker:
         self.reports.add(task.id, status)
 
     async def _start_removal(self, task_id: str) -> None:
-        """Stop managing the task, and start its removal in the background."""
+        """Stop managing the task, and start its removal in the background.
+
+        Drops its queued status report and any deferred reassignment. An unknown task is ignored.
+        """
         self._reassigned.pop(task_id, None)
         manager = self._managers.pop(task_id, None)
         if manager is None:
@@ -175,7 +181,10 @@ class Worker:
         )
 
     async def _remove(self, manager: TaskManager, running: asyncio.Task[None]) -> None:
-        """Remove the task's container and record with retries, then apply any reassignment."""
+        """Stop and remove the task's container and record, then apply any reassignment.
+
+        Failures are logged, and retried with backoff indefinitely.
+        """
         await asyncio.gather(running, return_exceptions=True)
         backoff_ns = MIN_BACKOFF_NS
         task_id = manager.task.id

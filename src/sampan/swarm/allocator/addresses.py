@@ -33,6 +33,7 @@ class _Pool:
     """The address pool of one network and IP version."""
 
     def __init__(self, network: Network, version: int) -> None:
+        """Use the first subnet of this IP version; reserve gateways and auxiliary addresses."""
         subnets = [
             subnet for subnet in map(ip_network, network.subnets) if subnet.version == version
         ]
@@ -49,7 +50,10 @@ class _Pool:
                 self.reserve(address, network.id)
 
     def reserve(self, address: str, owner: str) -> bool:
-        """Reserve an address (maybe with a prefix length); return False if another owner has it."""
+        """Reserve an address (maybe with a prefix length); return False if another owner has it.
+
+        Round-robin allocation then continues above it.
+        """
         number = int(ip_interface(address))
         if number in self._owners:
             return self._owners[number] == owner
@@ -77,6 +81,7 @@ class _Pool:
         return len(self._owners) + 2, min(self._size - used_in_range, 2**64 - 1)
 
     def release(self, address: str, owner: str) -> None:
+        """Free the address, only if `owner` has it."""
         number = int(ip_interface(address))
         if self._owners.get(number) == owner:
             del self._owners[number]
@@ -98,7 +103,10 @@ def _list_auxiliary(network: Network) -> Iterable[str]:
 
 
 def list_addresses(item: Object) -> Iterator[tuple[str, str]]:
-    """Yield the network id and address of each address that a stored object holds."""
+    """Yield the network id and address of each address that a node, task or service holds.
+
+    A task in a terminal state holds none.
+    """
     attachments: tuple[TaskAttachment, ...] = ()
     if isinstance(item, Node):
         attachments = item.attachments
@@ -176,7 +184,7 @@ def count_addresses(tables: Tables, network: Network) -> dict[str, tuple[int, in
 
 
 def list_address_warnings(tables: Tables) -> Iterator[str]:
-    """Yield a warning for each network that has 80 % of its addresses in use."""
+    """Yield a warning for each IPv4 subnet that has at least 80% of its addresses in use."""
     owners = (*tables.all(Service), *tables.all(Node), *tables.all(Task))
     used_by_network = Counter(
         network_id

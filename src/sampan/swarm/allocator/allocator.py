@@ -100,7 +100,12 @@ class Allocator(Reconciler[Key]):
         return [(item.KIND, item.id)] if isinstance(item, Node) else ()
 
     def plan(self, key: Key) -> Iterable[ChangeGroup]:
-        """Plan the allocation for a network, service, node or task; retry a failed one later."""
+        """Plan the allocation for a network, service, node or task.
+
+        A failure is logged and shown on waiting tasks. It is retried when an address is freed if
+        the network was full, and otherwise after `RETRY_DELAY_NS`. An object whose network is
+        unallocated waits silently.
+        """
         item = self.tables.find(KINDS[key[0]], key[1])
         if item is None:
             return []
@@ -131,7 +136,10 @@ class Allocator(Reconciler[Key]):
     # --- allocation state ----------------------------------------------------------------
 
     def _sync_pools(self, item: Object) -> None:
-        """Make the pools agree with a stored object, unless it is older than its last plan."""
+        """Make the pools agree with a stored object, unless it is no newer than its last plan.
+
+        Each freed address requeues one waiting object.
+        """
         if item.version <= self._planned.get(item.id, -1):
             return
         self._planned.pop(item.id, None)
@@ -148,7 +156,11 @@ class Allocator(Reconciler[Key]):
         self._addresses.put_network(network)
 
     def _handle_removal(self, item: Object) -> Iterable[Key]:
-        """Free a removed object's addresses and ports, and return the keys to plan again."""
+        """Free a removed object's addresses and ports, and return the keys to plan again.
+
+        Those are all services for a service, all nodes for a network, and its node for a task with
+        networks.
+        """
         self._planned.pop(item.id, None)
         self._requeue_waiters(self._addresses.release(item.id))
         if isinstance(item, Service):
@@ -220,7 +232,10 @@ class Allocator(Reconciler[Key]):
         return [[Update(allocated)]]
 
     def _plan_service(self, service: Service) -> list[ChangeGroup]:
-        """Reserve the service's ports and virtual IPs, and return the update."""
+        """Reserve the service's ports and virtual IPs, and return the update.
+
+        Returns nothing if another service owns one of the ports.
+        """
         ports = self._ports.allocate(service)
         if ports is None:
             return []  # port conflict; retried when a service is removed
@@ -230,7 +245,10 @@ class Allocator(Reconciler[Key]):
         return [[Update(replace(service, endpoint=endpoint))]]
 
     def _plan_node(self, node: Node) -> list[ChangeGroup]:
-        """Plan the node's addresses: one in the ingress network and in each that its tasks use."""
+        """Plan the node's addresses: one in the ingress network and in each that its tasks use.
+
+        Other attachments are dropped. Returns nothing if they are unchanged.
+        """
         needed = {network.id: network for network in self._list_networks_on(node)}
         attachments = [
             attachment for attachment in node.attachments if attachment.network_id in needed
@@ -258,7 +276,11 @@ class Allocator(Reconciler[Key]):
                 yield network
 
     def _plan_task(self, task: Task) -> list[ChangeGroup]:
-        """Plan a new task's addresses and its move to the state PENDING."""
+        """Plan a new task's addresses, its copy of the service's endpoint, and its move to PENDING.
+
+        While its service is missing or unallocated, plans only to show the service's allocation
+        error, if any.
+        """
         service = self.tables.find(Service, task.service_id) if task.service_id else None
         if task.service_id and (
             service is None or not is_endpoint_current(service, self._networks)
@@ -298,6 +320,7 @@ def _plan_error_status(task: Task, error: SampanError) -> list[ChangeGroup]:
 
 
 def _have_addresses_changed(old: Object, new: Object) -> bool:
+    """Return whether the held addresses differ; for a service, any part of its endpoint."""
     if isinstance(old, Service) and isinstance(new, Service):
         return old.endpoint != new.endpoint
     return list(list_addresses(old)) != list(list_addresses(new))

@@ -109,7 +109,10 @@ def is_endpoint_current(service: Service, networks: NetworkLookup) -> bool:
 
 
 def _satisfies(requested: PortConfig, allocated: PortConfig) -> bool:
-    """Return whether the allocated port satisfies the requested one."""
+    """Return whether the allocated port matches the requested one, including its name.
+
+    An ingress request without a published number accepts any.
+    """
     is_dynamic = is_ingress(requested) and not requested.PublishedPort and allocated.PublishedPort
     has_number = is_dynamic or requested.PublishedPort == allocated.PublishedPort
     return (
@@ -122,7 +125,8 @@ def allocate_attachments(
 ) -> tuple[TaskAttachment, ...]:
     """Return the task's attachments, reserving their addresses.
 
-    Raises NetworkNotAllocated or AddressesExhausted.
+    A task without networks uses the service's. Ingress comes first if the service publishes ports
+    there. Raises NetworkNotAllocated or AddressesExhausted.
     """
     requested = task.spec.Networks or (list_networks(service.spec) if service else [])
     targets = [(attachment, _resolve(attachment.Target, networks)) for attachment in requested]

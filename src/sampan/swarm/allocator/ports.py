@@ -48,6 +48,7 @@ class MeshPortAllocator:
     def allocate(self, service: Service) -> tuple[PortConfig, ...] | None:
         """Reserve and return the service's ports, or return None if another service owns any.
 
+        Ports reserved before that conflict stay reserved. Host-mode ports are returned unchanged.
         Raises Unavailable if the dynamic range is exhausted.
         """
         old = service.endpoint.ports if service.endpoint else ()
@@ -86,7 +87,10 @@ class MeshPortAllocator:
 def _find_previous_port(
     port: PortConfig, old: Sequence[PortConfig], allocated: Sequence[PortConfig]
 ) -> int:
-    """Return the number that the same target port had before, or 0."""
+    """Return the ingress number that this target port and protocol had in `old`, or 0.
+
+    Numbers that are already in `allocated` are skipped.
+    """
     used = {_get_key(assigned_port) for assigned_port in allocated}
     for old_port in old:
         has_same_target = (old_port.TargetPort, get_protocol(old_port)) == (

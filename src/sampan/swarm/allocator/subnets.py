@@ -126,7 +126,10 @@ def _list_hosts(nodes: Iterable[Node]) -> Iterator[Subnet]:
 
 
 def _check_requested(requested: IPAMConfig, used: Sequence[Subnet]) -> tuple[str, str]:
-    """Return the requested subnet and its gateway; raise SubnetOverlaps if it is taken."""
+    """Return the requested subnet and its gateway, by default the first address.
+
+    Raises SubnetOverlaps if the subnet overlaps any in `used`.
+    """
     subnet = ip_network(requested.Subnet, strict=False)
     if any(map(subnet.overlaps, used)):
         raise SubnetOverlaps(subnet)

@@ -110,6 +110,10 @@ def merge_specs(requested: SwarmSpec, stored: SwarmSpec) -> SwarmSpec:
 
 
 def _merge_raft(requested: RaftConfig, stored: RaftConfig) -> RaftConfig:
+    """Return the requested settings, with the stored value for each one that is 0.
+
+    `KeepOldSnapshots` may be 0, and is taken from `stored` only if it is None.
+    """
     keep = requested.KeepOldSnapshots
     entries = requested.LogEntriesForSlowFollowers
     return RaftConfig(

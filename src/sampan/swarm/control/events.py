@@ -26,7 +26,11 @@ class ClientEvent(Struct, frozen=True):
 
 
 def make_client_event(event: StoreEvent) -> ClientEvent | None:
-    """Convert a change in the store to an event of `docker events`; None if it has none."""
+    """Convert a change in the store to an event of `docker events`; None if it has none.
+
+    The attributes are `name`, a network's `type`, and an update's changes. A node update needs a
+    changed spec or state. A removal has the time 0.
+    """
     item = event.item
     if not isinstance(item, Config | Network | Node | Secret | Service):
         return None
@@ -43,13 +47,18 @@ def make_client_event(event: StoreEvent) -> ClientEvent | None:
 
 
 def _get_name(item: Object) -> str:
+    """Return the object's name, or ""; a node without a name has its hostname."""
     if isinstance(item, Node):
         return item.spec.Name or item.description.hostname
     return item.unique_name or ""
 
 
 def _describe_changes(item: Object, old: Object) -> dict[str, str]:
-    """Return event attributes like `state.old` and `state.new` for a changed node or service."""
+    """Return event attributes like `state.old` and `state.new` for a changed node or service.
+
+    Compares a node's availability, role and state, and a service's image, replicas and update
+    state. Empty values are omitted.
+    """
     pairs: dict[str, tuple[str, str]] = {}
     if isinstance(item, Node) and isinstance(old, Node):
         pairs = {
@@ -78,5 +87,6 @@ def _get_image(service: Service) -> str:
 
 
 def _get_replicas(service: Service) -> str:
+    """Return the replica count as text; "" unless the service is replicated."""
     replicated = service.spec.Mode.Replicated
     return "" if replicated is None else str(replicated.Replicas)

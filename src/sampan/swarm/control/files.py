@@ -49,6 +49,10 @@ class SwarmFiles(Generic[Item, Spec, View]):
         self._view: Callable[[Item], View] = view
 
     def list(self, filters: Filters) -> Sequence[View]:
+        """Return the matching items, sorted by id; an unknown filter key is an error.
+
+        The filters `id` and `name` match prefixes, and `names` matches exactly.
+        """
         filters.check_keys(FILTERS)
         return [
             self._view(item)
@@ -65,8 +69,8 @@ class SwarmFiles(Generic[Item, Spec, View]):
     async def create(self, spec: Spec) -> Created:
         """Store a new secret or config.
 
-        Raises Refused for an invalid name or size, Taken for a duplicate name, and Failed if a
-        secret driver is set, because no drivers exist.
+        Raises InvalidArgument for an invalid name or content, RpcAlreadyExists for a duplicate
+        name, and RpcUnknown if a secret driver is set, because no drivers exist.
         """
         kind_name = self._kind.KIND
         check_name(spec.Name)
@@ -94,7 +98,7 @@ class SwarmFiles(Generic[Item, Spec, View]):
         await revisions.update(self._store, item, spec, request, self._limit_bytes)
 
     async def remove(self, reference: str) -> None:
-        """Remove an item. Raises Refused while a service uses it."""
+        """Remove an item. Raises RpcInvalidArgument, naming the services, while any uses it."""
         item = self._get(reference)
         specs = (service.spec for service in self._store.tables.all(Service))
         if names := sorted(
@@ -107,11 +111,12 @@ class SwarmFiles(Generic[Item, Spec, View]):
         await remove_object(self._store, item)
 
     def _get(self, reference: str) -> Item:
+        """Return the item by id, name or id prefix. Raises ObjectMissing, AmbiguousReference."""
         return get_object(self._store.tables, self._kind, reference)
 
 
 def check_name(name: str) -> None:
-    """Raise Refused unless the name is valid for a secret or config."""
+    """Raise RpcInvalidArgument unless the name is valid for a secret or config."""
     if not name:
         raise RpcInvalidArgument("name must be provided")
     if len(name) > MAX_NAME_LENGTH or _NAME.fullmatch(name) is None:

@@ -61,7 +61,9 @@ def update_image_id(
 ) -> ServiceSpec:
     """Return the requested spec with the image id that it gets in an update.
 
-    The stored id is kept unless the image name changes, the update is forced, or `refresh` is set.
+    The stored id is kept unless the image name changes, or a local `image` exists and the update is
+    forced or `refresh` is set. A service without an id also gets none if its template is unchanged
+    and its tasks are all newer than the image.
     """
     stored_container = get_container(stored)
     if get_container(requested).Image != stored_container.Image:
@@ -95,6 +97,7 @@ def list_stale_image_warnings(
 
 
 def get_container(spec: ServiceSpec) -> ServiceContainer:
+    """Return the spec's container, or an empty one if it has none."""
     return spec.TaskTemplate.ContainerSpec or ServiceContainer()
 
 

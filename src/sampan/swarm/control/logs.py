@@ -73,6 +73,10 @@ class Logs:
     def _open(
         self, select: Callable[[Task], bool], spec: TaskSpec, request: LogRequest
     ) -> tuple[bool, AsyncIterator[bytes]]:
+        """Return whether the output is raw (a TTY), and the selected tasks' log chunks.
+
+        Raises Internal if neither stdout nor stderr is requested.
+        """
         is_raw = spec.ContainerSpec is not None and spec.ContainerSpec.TTY
         if not (request.options.stdout or request.options.stderr):
             raise Internal("Bad parameters: you must choose at least one stream")  # as dockerd
@@ -107,7 +111,10 @@ class _LineFormatter:
         self._details_cache: dict[str, tuple[dict[str, str], bytes]] = {}  # by task id
 
     def format_line(self, line: TaskLogLine) -> bytes:
-        """Return the record's bytes; nothing if details are wanted and the task is unknown."""
+        """Return the line with any requested timestamp and details, framed unless it is raw.
+
+        Returns b"" if details are requested and the task is unknown.
+        """
         text = line.data
         if self._request.details:
             details = self._format_details(line)
@@ -121,7 +128,11 @@ class _LineFormatter:
         return encode_frame(Stream.STDERR if line.stream == "stderr" else Stream.STDOUT, text)
 
     def _format_details(self, line: TaskLogLine) -> bytes:
-        """Return the line's details with its node, service and task ids, as `key=value,...`."""
+        """Return the line's details with its node, service and task ids, as `key=value,... `.
+
+        The pairs are sorted and URL-encoded. The line's own details need `attributes`. Returns b""
+        for an unknown task.
+        """
         cached = self._details_cache.get(line.task_id)
         if cached is not None and cached[0] == line.details:
             return cached[1]

@@ -27,7 +27,7 @@ Item = TypeVar("Item", bound=Object)
 
 
 def get_object(tables: Tables, kind: type[Item], reference: str) -> Item:
-    """Return the object with this id, name or id prefix. Raises ObjectMissing, Ambiguous."""
+    """Return the object by id, name or id prefix. Raises ObjectMissing, AmbiguousReference."""
     exact = tables.find(kind, reference)
     if exact is not None:
         return exact
@@ -43,6 +43,7 @@ def get_object(tables: Tables, kind: type[Item], reference: str) -> Item:
 
 
 def _list_named(tables: Tables, kind: type[Item], reference: str) -> Sequence[Item]:
+    """Return the objects with this name; nodes match by hostname or by their spec's name."""
     if kind is Node:
         return [
             node
@@ -60,7 +61,10 @@ def check_version(item: Object, version: int) -> None:
 
 
 async def write(store: Store, *changes: Change) -> int:
-    """Apply one transaction and return its revision. Raises OutOfSequence or Taken."""
+    """Apply one transaction and return its revision.
+
+    Raises OutOfSequence if an object changed or is gone, and RpcAlreadyExists for a name in use.
+    """
     try:
         return await store.apply(*changes)
     except (OutOfDate, ObjectMissing) as error:

@@ -17,7 +17,10 @@ PEER_NAME_LENGTH = 12
 
 
 def list_peers(tables: Tables, network: Network) -> list[NetworkPeer]:
-    """Return the nodes that take part in the network, ordered by address."""
+    """Return the nodes that have a task in the network, ordered by address text.
+
+    For the ingress network, every node that has an address in it counts.
+    """
     node_ids = {
         task.node_id
         for task in tables.all(Task)
@@ -76,6 +79,7 @@ def _view_task(
 
 
 def _describe_ports(service: Service | None) -> Iterator[str]:
+    """Yield "Target: 80, Publish: 8080" for each of the service's ingress ports."""
     for port in service.endpoint.ports if service and service.endpoint else ():
         if port.PublishMode == "ingress":
             yield f"Target: {port.TargetPort}, Publish: {port.PublishedPort}"

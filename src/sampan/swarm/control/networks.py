@@ -51,17 +51,19 @@ class SwarmNetworks:
         self._warnings: list[str] = []
 
     def get(self, reference: str) -> Network:
-        """Return the network with this id, name or id prefix. Raises NotFound, Ambiguous."""
+        """Return a network by id, name or id prefix. Raises NotFound, AmbiguousReference."""
         return get_object(self._store.tables, Network, reference)
 
     def all(self) -> Sequence[Network]:
+        """Return all networks, sorted by id."""
         return sorted(self._store.tables.all(Network), key=lambda network: network.id)
 
     async def create(self, request: NetworkCreate) -> str:
-        """Validate and store a new network, and return its id.
+        """Validate and store a new overlay network, and return its id.
 
-        Raises InvalidArgument, NetworkNameInUse, Unsupported, PoolsExhausted, or Taken for a second
-        ingress network.
+        A trial allocation checks the subnets; the allocator assigns them later. Raises
+        InvalidArgument, NetworkNameInUse, Unsupported, PoolsExhausted, or RpcAlreadyExists for a
+        second ingress network.
         """
         name = request.Name.strip()
         if not name:
@@ -129,6 +131,7 @@ class SwarmNetworks:
         return self._warnings
 
     def list_tasks_in(self, network: Network) -> Iterable[Task]:
+        """Return the tasks that are attached to the network, including ended ones."""
         return (task for task in self._store.tables.all(Task) if _is_attached(task, network))
 
     def add_details(self, view: NetworkView, network: Network, *, verbose: bool) -> NetworkView:
@@ -146,7 +149,7 @@ class SwarmNetworks:
         return replace(view, Peers=peers, Services=services, Status=status)
 
     def _check_ingress(self, request: NetworkCreate) -> None:
-        """Refuse a new ingress network if it is attachable or one already exists."""
+        """Raise RpcInvalidArgument if attachable, or RpcAlreadyExists if ingress already exists."""
         if request.Attachable:
             raise RpcInvalidArgument("An ingress network cannot be attachable")
         for network in self._store.tables.all(Network):
@@ -155,7 +158,10 @@ class SwarmNetworks:
 
 
 def _check_supported(request: NetworkCreate) -> None:
-    """Refuse the options that networks of a swarm don't implement."""
+    """Refuse the options that networks of a swarm don't implement.
+
+    Raises InvalidArgument for disabled IPv4, and Unsupported for a chosen VXLAN id or `ConfigFrom`.
+    """
     options = request.Options or {}
     if request.EnableIPv4 is False:
         raise InvalidArgument("IPv4 cannot be disabled in a Swarm scoped network")
@@ -174,6 +180,7 @@ def _wants_ipv6(request: NetworkCreate) -> bool:
 def view_network(
     network: Network, containers: dict[str, NetworkContainer] | None = None
 ) -> NetworkView:
+    """Return the network's API view; its options include the VXLAN id once that is allocated."""
     ipam = network.ipam
     return NetworkView(
         Name=network.name,
@@ -197,7 +204,10 @@ def view_network(
 
 
 def matches_filters(network: Network, filters: Filters, *, is_used: bool) -> bool:
-    """Return whether the network passes the filters of GET /networks."""
+    """Return whether the network passes the filters of GET /networks.
+
+    Its `type` is custom and its `scope` is swarm. The ingress network is never dangling.
+    """
     if "type" in filters and "custom" not in filters.get("type"):
         return False
     if "dangling" in filters and filters.get_boolean("dangling") == (is_used or network.ingress):
@@ -212,7 +222,7 @@ def matches_filters(network: Network, filters: Filters, *, is_used: bool) -> boo
 
 
 def _check_pools(ipam: IPAMView | None) -> None:
-    """Raise Refused for a malformed subnet or range, or a range outside its subnet."""
+    """Raise RpcInvalidArgument for a malformed subnet or range, or a range outside its subnet."""
     for config in (ipam.Config or ()) if ipam is not None else ():
         if not config.Subnet:
             continue

@@ -51,6 +51,10 @@ class Nodes:
         self._managers = managers
 
     def list(self, filters: Filters) -> Sequence[NodeView]:
+        """Return the matching nodes, sorted by id; every node's membership is "accepted".
+
+        An unknown filter key is an error; an invalid role or membership raises Internal.
+        """
         filters.check_keys(FILTERS)
         check_filter_values(filters, "role", ROLES)
         check_filter_values(filters, "membership", MEMBERSHIPS)
@@ -68,7 +72,12 @@ class Nodes:
         return views.view_node(node, _view_manager(node, self._managers.get_manager_states()))
 
     async def update(self, reference: str, version: int, spec: NodeSpec) -> None:
-        """Replace a node's spec. Raises InvalidArgument, FailedPrecondition, OutOfSequence."""
+        """Replace a node's spec, with role and availability in lower case.
+
+        Raises InvalidArgument for an invalid role or availability, FailedPrecondition for a
+        demotion that would lose the quorum, and OutOfSequence if the spec changed since `version`;
+        other changes of the node are no conflict.
+        """
         node = get_object(self._store.tables, Node, reference)
         role = spec.Role.lower()
         availability = spec.Availability.lower()
@@ -116,7 +125,7 @@ class Nodes:
         await remove_object(self._store, node)
 
     def _check_demotion(self, node: Node) -> None:
-        """Refuse to demote the last manager, or one without which there is no quorum."""
+        """Raise FailedPrecondition for the last manager, or one that the quorum needs."""
         states = self._managers.get_manager_states()
         managers = (other for other in self._store.tables.all(Node) if other.spec.Role == "manager")
         try:
@@ -129,6 +138,7 @@ class Nodes:
 
 
 def _is_manager(node: Node) -> bool:
+    """Return whether the node still acts as a manager, whatever role its spec asks for."""
     return node.manager is not None or node.role == "manager"
 
 
@@ -138,6 +148,7 @@ def _get_state(node: Node, states: Mapping[str, ManagerState]) -> ManagerState:
 
 
 def _view_manager(node: Node, states: Mapping[str, ManagerState]) -> ManagerStatusView | None:
+    """Return the node's leadership, reachability and address; None unless it is a manager."""
     if node.manager is None:
         return None
     state = _get_state(node, states)
@@ -156,6 +167,10 @@ def check_filter_values(filters: Filters, key: str, allowed: Container[str]) -> 
 
 
 def _matches_filters(node: Node, filters: Filters) -> bool:
+    """Return whether the node passes the filters; `id` and `name` (or hostname) match prefixes.
+
+    `label` matches engine labels, `node.label` the spec's labels, and `role` the desired role.
+    """
     return (
         matches_prefix(filters, "id", node.id)
         and matches_prefix(filters, "name", node.spec.Name or node.description.hostname)

@@ -22,7 +22,10 @@ NOT_PREDEFINED = "could not find the corresponding predefined swarm network"
 
 
 def resolve_networks(tables: Tables, spec: ServiceSpec) -> ServiceSpec:
-    """Return the spec with its networks named by id. Raises Refused and others."""
+    """Return the spec with its networks named by id; `host` and `bridge` are unchanged.
+
+    Raises RpcInvalidArgument for ingress, NotFound for `none`, and Internal for an unknown network.
+    """
     networks = spec.TaskTemplate.Networks
     if networks:
         resolved = [_resolve_network(tables, network) for network in networks]
@@ -35,7 +38,7 @@ def resolve_networks(tables: Tables, spec: ServiceSpec) -> ServiceSpec:
 
 
 def check_references(tables: Tables, spec: ServiceSpec, *, service_id: str = "") -> None:
-    """Raise Refused for a missing secret or config, or a port that another service uses.
+    """Raise RpcInvalidArgument for a missing secret or config, or another service's port.
 
     Raises FailedPrecondition if the spec needs an ingress network and there is none.
     """
@@ -52,7 +55,7 @@ def _resolve_network(
 ) -> NetworkAttachmentConfig:
     """Return the attachment with a network id as its target; `host` and `bridge` are unchanged.
 
-    Raises Refused for ingress, NotFound for `none`, and Internal for an unknown network.
+    Raises RpcInvalidArgument for ingress, NotFound for `none`, and Internal for an unknown network.
     """
     name = attachment.Target
     try:
@@ -72,12 +75,13 @@ def _resolve_network(
 
 
 def _check_files(tables: Tables, container: ServiceContainer) -> None:
-    """Raise Refused if a secret or config that the container refers to doesn't exist."""
+    """Raise RpcInvalidArgument if a referenced secret or config doesn't exist."""
     _check_exist(tables, Secret, [(s.SecretID, s.SecretName) for s in container.Secrets or ()])
     _check_exist(tables, Config, [(c.ConfigID, c.ConfigName) for c in container.Configs or ()])
 
 
 def _check_exist(tables: Tables, kind: type[Object], references: list[tuple[str, str]]) -> None:
+    """Raise RpcInvalidArgument that names each (id, name) reference that matches no object."""
     names = [
         name
         for identifier, name in references
@@ -89,9 +93,9 @@ def _check_exist(tables: Tables, kind: type[Object], references: list[tuple[str,
 
 
 def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -> None:
-    """Refuse ports that another service has; host ports clash only with ingress ports.
+    """Raise RpcInvalidArgument for a port that another service requests or has allocated.
 
-    Two services may ask for the same host port: they then need different nodes.
+    Two services may ask for the same host-mode port: they then need different nodes.
     """
     modes = {
         (port.Protocol, port.PublishedPort): port.PublishMode

@@ -57,7 +57,7 @@ class ContentReaction(Struct, frozen=True):
 
 
 def parse_reaction(text: str) -> ContentReaction:
-    """Parse a signal's name, `restart` or `nothing`. Raises Refused."""
+    """Parse a signal's name, `restart`, or `nothing` (also ""). Raises RpcInvalidArgument."""
     if text == RESTART:
         return ContentReaction(restart=True)
     if text in {"", NOTHING}:
@@ -75,7 +75,11 @@ def parse_reaction(text: str) -> ContentReaction:
 def check_update(
     item: Secret | Config, spec: SecretSpec | ConfigSpec, request: ContentUpdate
 ) -> None:
-    """Raise Refused or InvalidArgument unless the update changes only what it may."""
+    """Raise InvalidArgument for a rename, a forbidden content change or an invalid option.
+
+    New content needs `content=new` or the on-update label, whose value must be valid. A rollback is
+    not checked further.
+    """
     if request.content not in {"", NEW, PREVIOUS}:
         raise InvalidArgument(f"content is {NEW} or {PREVIOUS}, not {request.content!r}")
     if request.content == PREVIOUS:
@@ -101,8 +105,9 @@ async def update(
 ) -> None:
     """Store new labels or content, or roll back, and restart services if requested.
 
-    Call `check_update` first. `limit_bytes` is exclusive. Raises InvalidArgument
-    for invalid content or an impossible rollback or restart, and OutOfSequence on a conflict.
+    Empty or unchanged data changes only the labels; a rollback ignores `spec`. Call `check_update`
+    first. `limit_bytes` is exclusive. Raises InvalidArgument for invalid content or an impossible
+    rollback or restart, and OutOfSequence on a conflict.
     """
     if request.content == PREVIOUS:
         reaction = _choose_reaction(item, request)
@@ -145,7 +150,10 @@ async def _commit(store: Store, item: Secret | Config, reaction: ContentReaction
 
 
 def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReaction) -> Item:
-    """Return the item with new content; the current content becomes an earlier edition."""
+    """Return the item's next edition, with new content and the reaction's signal.
+
+    The current content becomes an earlier edition; the oldest ones are dropped to fit the limits.
+    """
     previous = Edition(
         number=item.edition, data=item.spec.Data, since_ns=item.since_ns or item.created_ns
     )
@@ -160,7 +168,7 @@ def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReactio
 
 
 def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
-    """Return the item with its current and previous content swapped.
+    """Return the item's next edition, with its current and previous content swapped.
 
     Raises FailedPrecondition if there is no previous content.
     """
@@ -171,7 +179,7 @@ def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
 
 
 def _limit_editions(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
-    """Yield as many earlier editions as fit in a record that already has `size` characters."""
+    """Yield up to `MAX_EARLIER_EDITIONS` that fit in a record that has `size` characters."""
     for revision in earlier[:MAX_EARLIER_EDITIONS]:
         size += len(revision.data)
         if size > MAX_RECORD_CHARACTERS:
@@ -180,7 +188,7 @@ def _limit_editions(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
 
 
 def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
-    """Return updates that replace the tasks of the item's services, like `update --force`."""
+    """Return updates that force new tasks for the services that use the item, except jobs."""
     changes: list[Change] = []
     for service in tables.all(Service):
         task = service.spec.TaskTemplate
@@ -202,7 +210,7 @@ def view_editions(item: Secret | Config) -> list[RevisionView] | None:
 
 
 def check_content(content: str, kind: str, limit_bytes: int) -> None:
-    """Raise Refused unless the base64 `content` has a size between 1 and `limit_bytes` - 1."""
+    """Raise InvalidArgument unless `content` is base64 of 1 to `limit_bytes` - 1 bytes."""
     try:
         size = len(base64.b64decode(content, validate=True))
     except (binascii.Error, ValueError) as error:

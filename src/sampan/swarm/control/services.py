@@ -64,6 +64,10 @@ class SwarmServices(Collaborator):
     find_image: image_ids.FindImage
 
     def list(self, filters: Filters, *, status: bool = False) -> Sequence[ServiceView]:
+        """Return the matching services, sorted by id; `status` adds their task counts.
+
+        An unknown filter key is an error.
+        """
         filters.check_keys(FILTERS)
         services = sorted(self.store.tables.all(Service), key=lambda service: service.id)
         return [
@@ -77,7 +81,12 @@ class SwarmServices(Collaborator):
         return replace(view, Spec=fill_defaults(view.Spec)) if insert_defaults else view
 
     async def create(self, spec: ServiceSpec, *, registry_auth: str = "") -> ServiceCreated:
-        """Check, complete and store a new service. Raises Refused, Taken and others."""
+        """Check, complete and store a new service; return its id and any label warnings.
+
+        An unnamed service gets a random name, and an image that only this manager has is pinned by
+        id. Raises InvalidArgument for an invalid spec, RpcAlreadyExists for a name in use, and the
+        errors of `resolve_networks` and `check_references`.
+        """
         image = await self.find_image(image_ids.get_container(spec).Image)
         tables = self.store.tables
         spec = resolve_networks(tables, normalize_spec(spec, name=self.random_name()))
@@ -111,10 +120,11 @@ class SwarmServices(Collaborator):
         registry_auth_from: str = "",
         refresh_image: bool | None = None,
     ) -> ServiceUpdated:
-        """Replace a service's spec, or roll it back. Raises Refused, OutOfSequence and others.
+        """Replace a service's spec, or roll it back; return any warnings.
 
         Without `registry_auth`, the credentials of the current or the previous spec are used.
         `refresh_image` says whether to look up the image id again; with None, the request decides.
+        Raises InvalidArgument for an invalid spec, and OutOfSequence for a stale one.
         """
         image = await self.find_image(image_ids.get_container(spec).Image)
         service = get_object(self.store.tables, Service, reference)
@@ -166,7 +176,11 @@ class SwarmServices(Collaborator):
         return image_ids.update_image_id(spec, spec, image, tasks, refresh=True) != spec
 
     async def rebalance(self, reference: str) -> Rebalanced:
-        """Mark tasks on crowded nodes to be replaced elsewhere. Raises FailedPrecondition."""
+        """Mark tasks on crowded nodes to be replaced elsewhere, and return their ids.
+
+        Moves at most as many as fit in one transaction. Raises FailedPrecondition if the service's
+        tasks can't move.
+        """
         service = get_object(self.store.tables, Service, reference)
         if reason := find_move_blocker(service, self.store.tables):
             raise FailedPrecondition(f"service {service.spec.Name} can't be rebalanced: {reason}")
@@ -181,6 +195,7 @@ class SwarmServices(Collaborator):
         await remove_object(self.store, get_object(self.store.tables, Service, reference))
 
     def _view(self, service: Service, *, status: bool = False) -> ServiceView:
+        """Return the service's API view with its load; `status` adds the task counts."""
         tables = self.store.tables
         counts = _count_tasks(service, tables.list_service_tasks(service.id)) if status else None
         return replace(
@@ -190,7 +205,11 @@ class SwarmServices(Collaborator):
     def _apply_spec(
         self, service: Service, version: int, requested: ServiceSpec, registry_auth: str
     ) -> Service:
-        """Return the service with the requested spec. Raises OutOfSequence and others."""
+        """Return the service with the requested spec, credentials and job status; store nothing.
+
+        Resolves networks, checks references, and keeps an autoscaled replica count. Raises
+        OutOfSequence for a stale version, and NotImplementedInSwarm for a changed name or mode.
+        """
         tables = self.store.tables
         if not _has_seen_current_spec(service, version):
             raise OutOfSequence
@@ -207,7 +226,10 @@ class SwarmServices(Collaborator):
         return replace(service.with_spec(spec), registry_auth=registry_auth, job=job)
 
     def _roll_back(self, service: Service) -> Service:
-        """Return the service rolled back to its previous spec, or raise FailedPrecondition."""
+        """Return the service with its previous spec and credentials, in `rollback_started`.
+
+        An autoscaled replica count is kept. Raises FailedPrecondition without a previous spec.
+        """
         if service.previous_spec is None:
             raise FailedPrecondition(f"service {service.id} does not have a previous spec")
         return replace(
@@ -246,6 +268,7 @@ def _has_seen_current_spec(service: Service, version: int) -> bool:
 
 
 def _matches_filters(service: Service, filters: Filters) -> bool:
+    """Return whether the service passes the filters; `id` and `name` match prefixes."""
     spec = service.spec
     return (
         matches_prefix(filters, "id", service.id)
@@ -264,7 +287,10 @@ def start_job(spec: ServiceSpec, now_ns: int) -> JobStatus:
 
 
 def update_job(job: JobStatus, old: ServiceSpec, new: ServiceSpec, now_ns: int) -> JobStatus:
-    """Return the status that reruns an updated job; a scheduled job reruns only if forced."""
+    """Return the status that reruns an updated job; a scheduled job reruns only if forced.
+
+    A changed schedule counts from `now_ns`.
+    """
     is_forced = old.TaskTemplate.ForceUpdate != new.TaskTemplate.ForceUpdate
     if is_forced or not get_schedule_text(new)[0]:
         return begin_run(job, now_ns)
@@ -274,6 +300,11 @@ def update_job(job: JobStatus, old: ServiceSpec, new: ServiceSpec, now_ns: int) 
 
 
 def _count_tasks(service: Service, tasks: list[Task]) -> ServiceStatusView:
+    """Count running, desired and completed tasks; for a job, only its current iteration.
+
+    The desired count is the replicas, a replicated job's `MaxConcurrent`, or a global service's
+    unfinished tasks. Only jobs have completed tasks, counted once per slot.
+    """
     mode = service.spec.Mode
     is_job = get_mode(service.spec) in JOB_MODES
     iteration = service.job.iteration if service.job is not None else None

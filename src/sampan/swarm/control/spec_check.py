@@ -38,7 +38,7 @@ _NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
 
 
 def check_spec(spec: ServiceSpec) -> None:
-    """Raise Refused for an invalid spec (Failed for bad constraints, as Docker does)."""
+    """Raise RpcInvalidArgument for an invalid spec; RpcUnknown for bad constraints, like Docker."""
     check_name(spec.Name)
     _check_task(spec.TaskTemplate)
     for kind, policy in (("update", spec.UpdateConfig), ("rollback", spec.RollbackConfig)):
@@ -51,7 +51,7 @@ def check_spec(spec: ServiceSpec) -> None:
 
 
 def check_name(name: str) -> None:
-    """Raise Refused unless the name is valid for a service or a network."""
+    """Raise RpcInvalidArgument unless the name is valid for a service or a network."""
     if not name:
         raise RpcInvalidArgument("meta: name must be provided")
     if _NAME.fullmatch(name) is None:
@@ -61,6 +61,7 @@ def check_name(name: str) -> None:
 
 
 def _check_task(task: TaskSpec) -> None:
+    """Validate resources, restart policy and container; bad constraints raise RpcUnknown."""
     if task.Resources is not None:
         _check_resources(task.Resources.Limits)
         _check_resources(task.Resources.Reservations)
@@ -80,7 +81,7 @@ def _check_task(task: TaskSpec) -> None:
 
 
 def _check_resources(amounts: Limit | ResourceAmounts | None) -> None:
-    """Raise Refused for a non-zero CPU or memory amount below the minimum."""
+    """Raise RpcInvalidArgument for a non-zero CPU or memory amount below the minimum."""
     if amounts is None:
         return
     if amounts.NanoCPUs and amounts.NanoCPUs < MIN_NANO_CPUS:
@@ -94,6 +95,7 @@ def _check_resources(amounts: Limit | ResourceAmounts | None) -> None:
 
 
 def _check_swap(resources: ResourceRequirements) -> None:
+    """Refuse swap without a memory limit or below -1, and a swappiness outside -1 to 100."""
     swap = resources.SwapBytes
     swappiness = resources.MemorySwappiness
     if swap is not None and not (resources.Limits and resources.Limits.MemoryBytes):
@@ -118,12 +120,14 @@ def _check_generic(resources: Iterable[GenericResource]) -> None:
 
 
 def _check_restart(policy: TaskRestart) -> None:
+    """Raise RpcInvalidArgument for a negative delay or window."""
     for option, value in (("delay", policy.Delay), ("window", policy.Window)):
         if value is not None and value < 0:
             raise RpcInvalidArgument(f"TaskSpec: restart-{option} cannot be negative")
 
 
 def _check_container(container: ServiceContainer) -> None:
+    """Validate the image, grace period, templates, mounts, health check and file targets."""
     if not container.Image:
         raise RpcInvalidArgument("ContainerSpec: image reference must be provided")
     try:
@@ -142,7 +146,10 @@ def _check_container(container: ServiceContainer) -> None:
 
 
 def _check_templates(container: ServiceContainer) -> None:
-    """Expand the templates for a sample task, so that errors show before nodes reject tasks."""
+    """Expand hostname, environment and mount templates for a sample task, to catch errors early.
+
+    Raises RpcInvalidArgument.
+    """
     expander = TemplateExpander(
         Task(id="taskid", spec=TaskSpec()), Node(id="nodeid", spec=NodeSpec())
     )
@@ -160,6 +167,7 @@ def _check_templates(container: ServiceContainer) -> None:
 
 
 def _check_health(health: HealthConfig) -> None:
+    """Refuse negative retries, and a non-zero interval, timeout or start period below 1 ms."""
     for field_name in ("Interval", "Timeout", "StartPeriod"):
         if 0 != getattr(health, field_name) < MIN_HEALTH_DURATION_NS:
             raise RpcInvalidArgument(
@@ -170,7 +178,7 @@ def _check_health(health: HealthConfig) -> None:
 
 
 def _check_mounts(mounts: Iterable[Mount]) -> None:
-    """Raise Refused if two mounts have the same target."""
+    """Raise RpcInvalidArgument if two mounts have the same target."""
     seen: set[str] = set()
     for mount in mounts:
         if mount.Target in seen:
@@ -179,7 +187,10 @@ def _check_mounts(mounts: Iterable[Mount]) -> None:
 
 
 def _check_targets(container: ServiceContainer) -> None:
-    """Refuse malformed references to secrets or configs, and those with the same target file."""
+    """Refuse malformed references, and two secrets or two configs with the same target file.
+
+    A reference needs an id, a name and, except for a runtime config, a file.
+    """
     secrets = [(s.SecretID, s.SecretName, s.File, False) for s in container.Secrets or ()]
     configs = [
         (c.ConfigID, c.ConfigName, c.File, c.Runtime is not None) for c in container.Configs or ()
@@ -202,7 +213,10 @@ def _check_targets(container: ServiceContainer) -> None:
 
 
 def _check_policy(policy: UpdatePolicy, kind: str) -> None:
-    """Refuse an invalid update or rollback policy; `kind` says which, for the message."""
+    """Refuse a negative delay or monitor period, or a failure ratio outside 0 to 1.
+
+    `kind` is "update" or "rollback", for the message.
+    """
     if policy.Delay < 0:
         raise RpcInvalidArgument(f"TaskSpec: {kind}-delay cannot be negative")
     if policy.Monitor < 0:
@@ -214,7 +228,7 @@ def _check_policy(policy: UpdatePolicy, kind: str) -> None:
 
 
 def _check_endpoint(endpoint: EndpointChoice) -> None:
-    """Raise Refused for duplicate published ports, or ingress ports in dnsrr mode."""
+    """Raise RpcInvalidArgument for duplicate published ports, or ingress ports in dnsrr mode."""
     seen: set[tuple[str, int, str]] = set()
     for port in endpoint.Ports or ():
         if endpoint.Mode == "dnsrr" and port.PublishMode == "ingress":
@@ -228,7 +242,7 @@ def _check_endpoint(endpoint: EndpointChoice) -> None:
 
 
 def _check_mode(mode: ServiceMode, spec: ServiceSpec) -> None:
-    """Raise Refused for negative counts, or for a job with an update config."""
+    """Raise RpcInvalidArgument for negative counts, or for a job with an update config."""
     replicas = mode.Replicated.Replicas if mode.Replicated is not None else None
     if replicas is not None and replicas < 0:
         raise RpcInvalidArgument("Number of replicas must be non-negative")

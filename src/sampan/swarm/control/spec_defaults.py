@@ -27,6 +27,7 @@ DEFAULT_POLICY = UpdatePolicy(
 
 
 def fill_defaults(spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec with task, update, rollback and endpoint defaults; jobs get no policies."""
     is_job = get_mode(spec) in JOB_MODES
     return replace(
         spec,
@@ -38,6 +39,7 @@ def fill_defaults(spec: ServiceSpec) -> ServiceSpec:
 
 
 def _fill_task(task: TaskSpec, *, is_job: bool) -> TaskSpec:
+    """Fill in the grace period, the restart policy, and empty DNS, resources and placement."""
     container = task.ContainerSpec
     if container is not None:
         grace = container.StopGracePeriod
@@ -56,6 +58,7 @@ def _fill_task(task: TaskSpec, *, is_job: bool) -> TaskSpec:
 
 
 def _fill_restart(policy: TaskRestart | None, *, is_job: bool) -> TaskRestart:
+    """Fill in the condition ("on-failure" for a job, else "any"), the delay and 0 attempts."""
     policy = policy or TaskRestart()
     return replace(
         policy,
@@ -66,6 +69,7 @@ def _fill_restart(policy: TaskRestart | None, *, is_job: bool) -> TaskRestart:
 
 
 def _fill_policy(policy: UpdatePolicy | None) -> UpdatePolicy:
+    """Return `DEFAULT_POLICY` for None; otherwise fill in only an unset monitor period."""
     if policy is None:
         return DEFAULT_POLICY
     return replace(policy, Monitor=policy.Monitor or DEFAULT_MONITOR_NS)

@@ -46,6 +46,11 @@ def normalize_spec(spec: ServiceSpec, *, name: str) -> ServiceSpec:
 
 
 def _normalize_task(task: TaskSpec) -> TaskSpec:
+    """Set the runtime to "container", default a restart condition, and normalize the container.
+
+    A restart policy without a condition gets "any". Raises InvalidArgument for another runtime, a
+    missing container spec, a plugin spec or an unknown condition.
+    """
     if task.Runtime not in {"", CONTAINER}:
         raise InvalidArgument("unsupported runtime")
     if task.ContainerSpec is None or task.PluginSpec is not None:
@@ -78,7 +83,11 @@ def _normalize_container(container: ServiceContainer) -> ServiceContainer:
 
 
 def _normalize_mode(mode: ServiceMode) -> ServiceMode:
-    """Fill in default counts. Raises InvalidArgument if several modes are set."""
+    """Fill in default counts; no mode means one replica.
+
+    A replicated job's concurrency defaults to 1, and its total to its concurrency. Raises
+    InvalidArgument if several modes are set.
+    """
     kinds = (mode.Replicated, mode.Global, mode.ReplicatedJob, mode.GlobalJob)
     if sum(kind is not None for kind in kinds) > 1:
         raise InvalidArgument("must specify only one service mode")
@@ -114,6 +123,7 @@ def _normalize_policy(
 
 
 def _normalize_endpoint(endpoint: EndpointChoice) -> EndpointChoice:
+    """Default the mode to "vip" and normalize the ports; InvalidArgument for an unknown mode."""
     if endpoint.Mode not in RESOLUTION_MODES:
         raise InvalidArgument(f'invalid resolution mode: "{endpoint.Mode}"')
     ports = [_normalize_port(port) for port in endpoint.Ports or ()]
@@ -121,7 +131,7 @@ def _normalize_endpoint(endpoint: EndpointChoice) -> EndpointChoice:
 
 
 def _normalize_port(port: PortConfig) -> PortConfig:
-    """Fill in protocol and mode; an unknown protocol counts as tcp, as with dockerd."""
+    """Normalize protocol and mode; empty or unknown ones become tcp and ingress, as in dockerd."""
     protocol = port.Protocol.lower()
     mode = port.PublishMode.lower()
     return replace(

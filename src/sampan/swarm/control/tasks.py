@@ -31,7 +31,11 @@ class Tasks:
         self._store = store
 
     def list(self, filters: Filters) -> Sequence[TaskView]:
-        """Return the matching tasks. Raises NotFound for an unknown service or node."""
+        """Return the matching tasks, sorted by id; `id` and `name` match prefixes.
+
+        Without a `runtime` filter, only container tasks are listed. Raises NotFound for an unknown
+        service or node, and Internal for an unknown desired state.
+        """
         filters.check_keys(FILTERS)
         tables = self._store.tables
         nodes = {get_object(tables, Node, reference).id for reference in filters.get("node")}
@@ -72,11 +76,12 @@ def _list_candidates(tables: Tables, filters: Filters, nodes: set[str]) -> list[
 
 
 def _get_runtime(task: Task) -> str:
+    """Return the task's runtime; if unset, "container" with a container spec, else "attachment"."""
     return task.spec.Runtime or ("container" if task.spec.ContainerSpec else "attachment")
 
 
 def is_up_to_date(tables: Tables, task: Task) -> bool:
-    """Return whether the task matches its service's current spec or job iteration."""
+    """Return whether the task's service exists and has the task's spec, or job iteration."""
     service = tables.find(Service, task.service_id)
     if service is None:
         return False

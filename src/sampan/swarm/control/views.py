@@ -101,6 +101,11 @@ def _view_description(description: NodeDescription, tls: NodeTls) -> NodeDescrip
 
 
 def view_service(service: Service) -> ServiceView:
+    """Return the service's API view without load and task counts.
+
+    `Scaling` appears once the service has autoscaled; a job's next run is computed from the current
+    time.
+    """
     status = service.update_status
     job = service.job
     return ServiceView(
@@ -131,6 +136,7 @@ def _view_scaling(scaling: ScalingStatus) -> ScalingView:
 
 
 def _view_job(job: JobStatus, schedule: CronSchedule | None) -> JobStatusView:
+    """Return the job's API status; with a schedule, also its next run from the current time."""
     next_ns = find_next_due(schedule, job, gotime.now_ns()) if schedule else None
     return JobStatusView(
         JobIteration=ObjectVersion(Index=job.iteration),
@@ -141,6 +147,7 @@ def _view_job(job: JobStatus, schedule: CronSchedule | None) -> JobStatusView:
 
 
 def _view_endpoint(endpoint: ServiceEndpoint | None, spec: EndpointChoice | None) -> EndpointView:
+    """Return the spec, and any allocated ports and virtual IPs; an IPv6 VIP is its own entry."""
     if endpoint is None:
         return EndpointView(Spec=spec or EndpointChoice())
     return EndpointView(
@@ -155,6 +162,10 @@ def _view_endpoint(endpoint: ServiceEndpoint | None, spec: EndpointChoice | None
 
 
 def view_task(tables: Tables, task: Task) -> TaskView:
+    """Return the task's API view, without the default runtime "container".
+
+    Attachments to networks that the store doesn't have are omitted.
+    """
     attachments = [
         AttachmentView(Network=view_attached_network(network), Addresses=list(attachment.addresses))
         for attachment in task.networks
@@ -234,4 +245,5 @@ def view_attached_network(network: Network) -> SwarmNetworkView:
 
 
 def _format_if_set(time_ns: int | None) -> str:
+    """Format a time as RFC 3339; "" for 0 or None."""
     return gotime.format_ns(time_ns) if time_ns else ""

@@ -40,7 +40,10 @@ class Assignments:
         return replace(self._take_diff(), complete=True)
 
     def take_changes(self) -> Assigned | None:
-        """Return the changes since the last assignment, or None; remember them as sent."""
+        """Return the changes since the last assignment, or None; remember them as sent.
+
+        A new revision or default log driver alone is not a change.
+        """
         assigned = self._take_diff()
         return (
             None
@@ -105,7 +108,10 @@ class Assignments:
 
 
 def _strip_status(task: Task) -> Task:
-    """Return the task without what its own node reports, for comparisons."""
+    """Return the task without version, update time and status, for comparisons.
+
+    Only the state ORPHANED is kept.
+    """
     orphaned = task.status.state == TaskState.ORPHANED
     status = _ORPHANED_STATUS if orphaned else _BLANK_STATUS
     return replace(task, version=0, updated_ns=0, status=status)
@@ -117,4 +123,5 @@ def _strip_history(item: Item) -> Item:
 
 
 def _list_changed(current: dict[str, Item], previous: dict[str, Item]) -> list[Item]:
+    """Return the items of `current` that are new or differ from `previous`."""
     return [value for key, value in current.items() if previous.get(key) != value]

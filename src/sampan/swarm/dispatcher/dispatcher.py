@@ -92,7 +92,10 @@ class NodeDispatcher:
         await self._disconnect_all()
 
     async def _monitor_store_health(self) -> None:
-        """Disconnect nodes while etcd is unresponsive, because they would get no new tasks here."""
+        """Disconnect all nodes once etcd has been unresponsive for `STORE_UNRESPONSIVE_TIMEOUT_S`.
+
+        They would get no new tasks here. Runs until cancelled.
+        """
         unresponsive_s = 0
         while True:
             # No other manager to send them to.
@@ -104,7 +107,10 @@ class NodeDispatcher:
                 await self._disconnect_all()
 
     async def _disconnect_all(self) -> None:
-        """End all sessions with `ManagerShutdown`, without marking their nodes as down."""
+        """End all sessions with `ManagerShutdown`, without marking their nodes as down.
+
+        Waits up to `SHUTDOWN_TIMEOUT_S` for their streams to close.
+        """
         sessions = list(self._sessions.values())
         self._sessions.clear()
         for session in sessions:
@@ -125,6 +131,7 @@ class NodeDispatcher:
         }
 
     def find_session(self, node_id: str) -> NodeSession | None:
+        """Return the node's session; None if it has none, or it has ended."""
         session = self._sessions.get(node_id)
         return None if session is None or session.ended else session
 
@@ -169,7 +176,11 @@ class NodeDispatcher:
     # --- inside -----------------------------------------------------------------------------------
 
     async def _open_session(self, node_id: str, hello: Hello, addr: str) -> NodeSession:
-        """Mark the node as ready, and start a session for it that replaces any old one."""
+        """Mark the node as ready, and start a session for it that ends any old one.
+
+        First waits for the dispatcher to run, and briefly for the replica to reach the node's
+        revision. Raises Unavailable during shutdown, and ObjectMissing for an unknown node.
+        """
         await self._ready.wait()
         if self._closing:
             raise Unavailable("the manager is shutting down")
@@ -229,7 +240,11 @@ class NodeDispatcher:
                         session.send(managers)
 
     def _notify_sessions(self, commit: StoreCommit) -> None:
-        """Wake the sessions that a commit may concern."""
+        """Wake the sessions that a commit may concern, after applying it to the network states.
+
+        A task or node concerns only that node's session, and a volume none. Any other object, or a
+        changed network state, concerns all.
+        """
         assert self._networks is not None
         affects_all = bool(self._networks.apply_commit(commit))
         for event in commit.events:
@@ -246,7 +261,11 @@ class NodeDispatcher:
                 session.mark_stale()
 
     def _handle_node_event(self, event: StoreEvent, node: Node) -> None:
-        """Send a changed node its record, or end its session if that is no longer valid."""
+        """Send a changed node its record, and mark its assignments as stale.
+
+        Ends the session instead if the node was removed or has a newer status than the session.
+        Changes of only its status or description are ignored.
+        """
         session = self._sessions.get(node.id)
         if session is None:
             return
@@ -263,7 +282,10 @@ class NodeDispatcher:
     # --- expiry -----------------------------------------------------------------------------------
 
     async def _expire_sessions(self) -> None:
-        """Periodically end the sessions whose heartbeats are overdue, until cancelled."""
+        """End sessions with overdue heartbeats and mark their nodes as down, until cancelled.
+
+        Stalls of this process extend the deadlines.
+        """
         while True:
             now_ns = self._clock.monotonic_ns()
             remaining = (session.expires_ns - now_ns for session in self._sessions.values())
@@ -290,7 +312,7 @@ class NodeDispatcher:
 
 
 def _strip_session_data(item: object) -> object:
-    """Return the node without the fields that its own sessions write."""
+    """Return the node without its version, update time, status and description."""
     assert isinstance(item, Node)
     return replace(
         item, version=0, updated_ns=0, status=NodeStatus(), description=NodeDescription()
@@ -298,6 +320,6 @@ def _strip_session_data(item: object) -> object:
 
 
 def get_heartbeat_period_ns(tables: Tables) -> int:
-    """Return the time between two heartbeats."""
+    """Return the cluster's heartbeat period, or `DEFAULT_HEARTBEAT_NS` if it is unset."""
     cluster = tables.cluster
     return (cluster.spec.Dispatcher.HeartbeatPeriod if cluster else 0) or DEFAULT_HEARTBEAT_NS

@@ -67,7 +67,8 @@ class LogBroker:
     ) -> AsyncGenerator[LogLines, None]:
         """Subscribe to a node's logs and yield the batches; unsubscribe on exit.
 
-        Raises NodeNotConnected if the node has no session here, or the session ends.
+        Lines of tasks that weren't requested are dropped. Raises NodeNotConnected if the node has
+        no session here, or the session ends.
         """
         session = self._sessions(node_id)
         if session is None:
@@ -223,7 +224,10 @@ class _LogReader:
         await queue.put(None)
 
     async def _forward_from_any(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
-        """Forward a node's logs from the manager that has its session; skip dead managers."""
+        """Forward a node's logs from the manager that has its session; skip dead managers.
+
+        Raises NodeNotConnected if none has it, and Unavailable if a manager fails mid-stream.
+        """
         for broker in self._brokers():
             has_started = False
             try:
@@ -241,5 +245,5 @@ class _LogReader:
 
 
 def _has_log(task: Task) -> bool:
-    """Return whether the task's container has been started, or is about to be."""
+    """Return whether the task has a node, and its state is STARTING or any later one."""
     return bool(task.node_id) and task.status.state >= TaskState.STARTING

@@ -23,7 +23,10 @@ class Registrar:
         self._clock = clock
 
     async def mark_ready(self, node_id: str, hello: Hello, addr: str) -> int:
-        """Store the node as ready; return its session's `since_ns`. Raises ObjectMissing."""
+        """Store the node as ready, with its description and addresses; return the new `since_ns`.
+
+        That value is the current time, but always above the previous one. Raises ObjectMissing.
+        """
         since_ns = self._clock.now_ns()
 
         def change(node: Node) -> Node:
@@ -42,7 +45,11 @@ class Registrar:
         return since_ns
 
     async def mark_down(self, node_id: str, since_ns: int) -> None:
-        """Store the node as down, unless it has a newer session than `since_ns` or was removed."""
+        """Store the node as down with "heartbeat failure", and advance its `since_ns`.
+
+        Does nothing if the node was removed, is already down, or has another session than
+        `since_ns`.
+        """
 
         def change(node: Node) -> Node:
             status = node.status

@@ -70,6 +70,7 @@ class ReportWriter:
                 _finish_calls(calls, None)
 
     async def _write_all(self, calls: Iterable[_PendingWrite]) -> None:
+        """Write the last report of each node and task, in batches that fit a transaction."""
         # by node as well: a report about another node's task must not displace the true one
         newest = {
             (call.node_id, report.task_id): report for call in calls for report in call.reports
@@ -104,7 +105,11 @@ class ReportWriter:
         return False
 
     def _apply_report(self, node_id: str, report: TaskReport) -> Task | None:
-        """Return the task with the reported status; None if the report is stale or not allowed."""
+        """Return the task with the reported status; None if the report is stale or not allowed.
+
+        That includes an unknown task, another node's task, an unchanged status, and a state above
+        REJECTED.
+        """
         task = self._store.tables.find(Task, report.task_id)
         status = report.status
         if task is None or task.node_id != node_id or task.status == status:
@@ -117,6 +122,7 @@ class ReportWriter:
 
 
 def _finish_calls(calls: Iterable[_PendingWrite], error: SampanError | None) -> None:
+    """Complete the calls that are still waiting, with `error` or else successfully."""
     for call in calls:
         if call.done.done():
             continue

@@ -84,6 +84,11 @@ def map_session_calls(
 
 
 def make_dispatcher_routes(dispatcher: NodeDispatcher, broker: LogBroker) -> list[PeerRoute]:
+    """Return the routes for members' sessions and their calls, and the manager-only routes.
+
+    Managers may read logs, list sessions and wait for barriers. Reading logs raises
+    NodeNotConnected if the node has no session here.
+    """
     async def serve_session(call: PeerCall) -> web.StreamResponse:
         hello = await call.read_body(Hello)
         async with aclosing(

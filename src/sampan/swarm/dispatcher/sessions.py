@@ -1,6 +1,6 @@
 """One node's session with this manager: an ordered stream of messages.
 
-    open -> Welcome, NodeUpdate, Managers, Assigned (complete) -> changes, log requests, Alive ...
+    open -> Welcome, NodeUpdate, ManagerAddresses, Assigned (complete) -> changes, Alive, logs ...
          -> ManagerShutdown (the manager stops) | ended (replaced, expired, node removed)
 
 `since_ns` identifies the session in the store (`Node.status.since_ns`). A manager that finds a
@@ -89,7 +89,10 @@ class NodeSession:
         self._wakeup.set()
 
     def request_barrier(self) -> int:
-        """Queue a barrier after all pending messages, and return its number."""
+        """Queue a barrier after all pending messages, and return its number.
+
+        A barrier that isn't sent yet is reused. Returns 0 if the node doesn't support barriers.
+        """
         if self._supports_barriers and self._requested_barrier == self._sent_barrier:
             self._requested_barrier += 1
             self._wakeup.set()

@@ -67,7 +67,7 @@ class Backups:
         return self._directory / name
 
     async def _download(self, path: Path) -> None:
-        """Download a snapshot of etcd into the file, and sync it."""
+        """Download a snapshot of etcd into the file, created with mode 0600, and sync it."""
         with os.fdopen(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "wb") as out:
             async with self._client.stream("/v3/maintenance/snapshot", {}) as parts:
                 async for part in parts:

@@ -139,7 +139,10 @@ class EtcdClient:
         return await self._call_once(path, body or {}, timeout_s)
 
     async def _call_once(self, path: str, body: EtcdJson, timeout_s: float) -> EtcdJson:
-        """Send one request; if the endpoint fails, switch to the next and raise EtcdUnavailable."""
+        """Send one request; if the endpoint fails, switch to the next and raise EtcdUnavailable.
+
+        Raises EtcdRejected if etcd refuses the request.
+        """
         endpoint_index = self._endpoint_index
         try:
             async with asyncio.timeout(timeout_s), self._post(path, body) as response:
@@ -175,7 +178,11 @@ class EtcdClient:
 
     @asynccontextmanager
     async def stream(self, path: str, body: EtcdJson) -> AsyncIterator[AsyncIterator[EtcdJson]]:
-        """Send one request and yield the `result` of each response, until etcd ends the stream."""
+        """Send one request and yield the `result` of each response, until etcd ends the stream.
+
+        Logs in first if needed. Raises EtcdRejected, or EtcdUnavailable after an endpoint failure
+        or an expired token.
+        """
         await self._log_in(LOGIN_TIMEOUT_S)
         endpoint_index = self._endpoint_index
         try:
@@ -191,7 +198,10 @@ class EtcdClient:
             raise EtcdUnavailable(describe_failure(error)) from error
 
     def _decode_result(self, line: bytes, endpoint_index: int) -> EtcdJson:
-        """Return the result in a stream's line, or raise the endpoint's error."""
+        """Return the result in a stream's line, or raise the endpoint's error.
+
+        An expired token is dropped, and reported as EtcdUnavailable.
+        """
         message = msgspec.json.decode(line, type=EtcdJson)
         if "result" not in message:
             try:
@@ -205,9 +215,7 @@ class EtcdClient:
         return dict(message["result"])
 
     def _raise_error(self, body: EtcdJson, endpoint_index: int) -> None:
-        """Raise EtcdRejected for a definite rejection; otherwise fail over and raise
-        EtcdUnavailable.
-        """
+        """Raise EtcdRejected for a definite rejection; else fail over and raise EtcdUnavailable."""
         code = int(body.get("code") or body.get("grpc_code") or 2)
         reason = str(body.get("message") or body.get("error") or "no reason given")
         if code not in _REJECTION_CODES:
@@ -216,9 +224,14 @@ class EtcdClient:
         raise EtcdRejected(code, reason)
 
     def _post(self, path: str, body: EtcdJson) -> Any:
+        """Return the context manager of a POST request with a JSON body."""
         return self._request("POST", path, msgspec.json.encode(body))
 
     def _request(self, method: str, path: str, data: bytes | None = None) -> Any:
+        """Return the context manager of a request to the current endpoint, with any auth token.
+
+        Opens the HTTP session on first use. Raises EtcdUnavailable after `close`.
+        """
         if self._closed:
             raise EtcdUnavailable("the client is closed")
         if self._session is None:
@@ -237,7 +250,10 @@ class EtcdClient:
         )
 
     def _fail_over(self, endpoint_index: int) -> None:
-        """Switch endpoints and abort open streams, unless another call already did."""
+        """Switch to the next endpoint, unless another call has already left `endpoint_index`.
+
+        With several endpoints, also aborts the open streams.
+        """
         if self._endpoint_index != endpoint_index:
             return
         self._endpoint_index += 1

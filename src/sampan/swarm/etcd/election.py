@@ -111,7 +111,10 @@ class Election:
         return bool(self._lease) and self._clock() < self._renewed_at + self._ttl_s
 
     async def _poll_leader(self, timeout_s: float) -> EtcdStatus:
-        """Renew the lease if due, and find the leader, campaigning if there is none."""
+        """Renew the lease if due, and find the leader, campaigning if there is none.
+
+        Does not campaign while abstaining. Reports no leader if our own lease may have expired.
+        """
         if not self._has_valid_lease or self._clock() > self._renewed_at + self._ttl_s / 3:
             await self._ensure_lease(timeout_s)
         # Read first where possible: a campaign is a write, which a full etcd rejects.
@@ -137,7 +140,7 @@ class Election:
         return EtcdStatus(member=self._node_id, leader=leader)
 
     def _limit_timeout(self, timeout_s: float) -> float:
-        """Shorten a timeout to the lease's remaining time, so that its expiry isn't missed."""
+        """Shorten a timeout to the lease's remaining time, at least 10 ms, to notice its expiry."""
         remaining_s = self._renewed_at + self._ttl_s - self._clock()
         return max(min(timeout_s, remaining_s), 0.01)
 
@@ -168,7 +171,7 @@ class Election:
             self._renewed_at = now
 
     async def _keep_alive(self, timeout_s: float) -> bool:
-        """Renew the lease, and return whether it still existed."""
+        """Renew the lease, and return whether it still existed. Raises EtcdUnavailable."""
         now = self._clock()
         body: EtcdJson = {"ID": self._lease}
         response = await self._client.call("/v3/lease/keepalive", body, timeout_s=timeout_s)

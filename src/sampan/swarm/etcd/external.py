@@ -88,6 +88,7 @@ class ExternalEtcd(Struct, frozen=True):
     password_file: str = ""
 
     def create_client(self) -> EtcdClient:
+        """Return a client with the TLS files and any login, whose requests need an etcd leader."""
         login = EtcdCredentials(self.user, self._read_password) if self.user else None
         return EtcdClient(self.endpoints, _TlsCache(self).get_context, REQUIRE_LEADER, login)
 
@@ -105,7 +106,12 @@ def parse_external_etcd(
     user: str = "",
     password_file: str = "",
 ) -> ExternalEtcd | None:
-    """Return the validated settings, or None without endpoints. Raises InvalidArgument."""
+    """Return the validated settings, or None without endpoints.
+
+    The prefix defaults to `DEFAULT_PREFIX`, and gets a trailing slash. Raises InvalidArgument for
+    an invalid endpoint or prefix, settings without endpoints, or half of a certificate/key or
+    user/password pair.
+    """
     if not endpoints:
         if prefix or ca or certificate or key or user or password_file:
             raise InvalidArgument("swarm-etcd settings need swarm-etcd-endpoints")

@@ -100,7 +100,7 @@ class EmbeddedEtcdMembers:
         self._client = client
 
     def check_removal(self, reachable: Mapping[str, bool], leaving: str) -> None:
-        """Raise if the removal of the member `leaving` would cost the quorum."""
+        """Raise LastManager or LossOfQuorum unless a quorum remains without `leaving`."""
         check_removal(reachable, leaving)
 
     async def fetch_status(self, timeout_s: float = 1.0) -> EtcdStatus:
@@ -125,7 +125,10 @@ class EmbeddedEtcdMembers:
         return _parse_member((await self._change("/v3/cluster/member/add", body))["member"])
 
     async def promote(self, member_id: str) -> None:
-        """Promote a learner as soon as it has caught up. Idempotent. Raises NoQuorum."""
+        """Promote a learner as soon as it has caught up; do nothing for any other id.
+
+        Raises NoQuorum if etcd doesn't answer, or still refuses after `PROMOTION_TIMEOUT_S`.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + PROMOTION_TIMEOUT_S
         while any(member.id == member_id and member.is_learner for member in await self.list()):

@@ -168,6 +168,10 @@ def make_arguments(
 
 
 def _make_tls_arguments(tls: NodeTlsFiles, version: tuple[int, int]) -> list[str]:
+    """Return the flags for mutual TLS with clients and peers, as this etcd version names them.
+
+    Peers are verified by the role name `ROLE_NAME`, not by their address.
+    """
     # etcd exits on unknown flags. 3.6 added the new name, and 3.7 removed the old name.
     experimental = "" if version >= (3, 6) else "experimental-"
     return [
@@ -214,6 +218,7 @@ class EtcdProcess:
 
     @property
     def pid(self) -> int | None:
+        """The PID of the etcd process; None while it isn't running."""
         running = self._process is not None and self._process.returncode is None
         return self._process.pid if running and self._process else None
 
@@ -224,7 +229,10 @@ class EtcdProcess:
 
     @property
     def failure_reason(self) -> str:
-        """Return why etcd keeps exiting, or "" if it is healthy."""
+        """Return the error output of etcd's last exit; "" once it has run for `STABLE_AFTER_S`.
+
+        An exit by a signal, or with status 0, has no reason either.
+        """
         is_stable = (
             self.pid and asyncio.get_running_loop().time() > self._started_at + STABLE_AFTER_S
         )
@@ -258,7 +266,11 @@ class EtcdProcess:
                 self._process.terminate()
 
     async def _run_once(self, *, force_new_cluster: bool) -> int:
-        """Run etcd and return its exit status. Cancellation terminates the process."""
+        """Run etcd and return its exit status.
+
+        Cancellation terminates the process. Creates the data directory if needed. Raises
+        EtcdMissing.
+        """
         program, setpriv = find_programs()
         self.settings.data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
         version = await read_version(program) if self.settings.tls else OLDEST_VERSION
@@ -282,7 +294,7 @@ class EtcdProcess:
             await _terminate(process)
 
     async def _read_stderr(self, process: asyncio.subprocess.Process) -> None:
-        """Keep etcd's last error lines, until it closes its standard error.
+        """Keep etcd's last 20 lines that aren't info or warnings, until its standard error closes.
 
         Wakes `wait_for_leader_event` when the output mentions a leader, and at EOF.
         """
@@ -299,7 +311,7 @@ class EtcdProcess:
 
 
 def _parse_log_line(line: str) -> str:
-    """Return the message and error of one line of etcd's log."""
+    """Return "message: error" for a JSON line of etcd's log; any other line is unchanged."""
     try:
         entry = msgspec.json.decode(line, type=dict[str, object])
     except msgspec.DecodeError:

@@ -96,7 +96,10 @@ class EtcdMaintenance:
         self._defragmented: dict[str, int] = {}  # member -> revision when last defragmented
 
     async def run(self) -> None:
-        """Call `maintain` periodically, until cancelled."""
+        """Call `maintain` every minute, or every 5 s during an alarm, until cancelled.
+
+        Failures are only logged.
+        """
         while True:
             try:
                 alarmed = await self.maintain()
@@ -108,7 +111,8 @@ class EtcdMaintenance:
     async def maintain(self) -> bool:
         """Compact, update `warnings` and clear alarms; return whether an alarm remains.
 
-        Raises EtcdUnavailable or EtcdRejected.
+        Does nothing and returns False if no member responds. Raises EtcdUnavailable or
+        EtcdRejected.
         """
         usages = [
             (client, space) for client in self._clients if (space := await _measure_space(client))
@@ -144,7 +148,11 @@ class EtcdMaintenance:
     # --- routine compaction
 
     async def _compact_if_due(self, space: EtcdSpace) -> str:
-        """Compact an external etcd's old revisions where that is safe; return a warning or ""."""
+        """Record the revision, and compact those past their retention; return a warning or "".
+
+        A shared etcd is compacted only above `LOW_SPACE_RATIO`, and warns from
+        `EARLY_WARNING_RATIO`; any other warns above `LOW_SPACE_RATIO`.
+        """
         now = self._clock()
         self._revision_history.append((now, space.revision))
         shared = await self._is_shared()
@@ -188,7 +196,11 @@ class EtcdMaintenance:
     # --- alarm recovery
 
     async def _clear_alarms(self, alarms: Sequence[EtcdJson], revision: int) -> str:
-        """Compact all history, defragment and disarm; return why an alarm remains, or ""."""
+        """Compact all history, defragment and disarm; return why an alarm remains, or "".
+
+        Only full members are defragmented, and nothing is disarmed if one remains full. An
+        unreachable embedded member keeps its alarm without being reported.
+        """
         body: EtcdJson = {"revision": str(revision), "physical": True}
         with suppress(EtcdRejected):  # compacted already
             await self._client.call("/v3/kv/compaction", body, timeout_s=DEFRAGMENT_TIMEOUT_S)
@@ -221,7 +233,10 @@ class EtcdMaintenance:
 
 
 async def _measure_space(client: EtcdClient) -> EtcdSpace | None:
-    """Return a member's space, or None if it doesn't answer."""
+    """Return a member's space, or None if it doesn't answer.
+
+    The quota comes from its status, or else its metrics, or else is etcd's default.
+    """
     try:
         response = await client.call("/v3/maintenance/status", timeout_s=2)
     except SampanError:

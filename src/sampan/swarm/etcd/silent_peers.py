@@ -37,7 +37,10 @@ class SilentPeers(Collaborator):
     _peers: frozenset[tuple[str, int]] = frozenset()
 
     async def run(self) -> None:
-        """Check each second, until cancelled or the kernel can't abort connections."""
+        """Abort and log dead peer connections each second, except while this member is alone.
+
+        Runs until cancelled, or until an OSError shows that the kernel can't abort connections.
+        """
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             while self.is_alone():  # noqa: ASYNC110 - a late check does no harm

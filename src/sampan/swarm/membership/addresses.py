@@ -69,6 +69,7 @@ def join_address(host: str, port: int) -> str:
 
 
 def _parse_port(text: str) -> int:
+    """Parse a port from 1 to 65535. Raises ValueError."""
     port = int(text)
     if not 0 < port < 65536:
         raise ValueError(text)
@@ -76,7 +77,10 @@ def _parse_port(text: str) -> int:
 
 
 def parse_remote(text: str) -> str:
-    """Return the address of a manager to join, with its port. Raises InvalidArgument."""
+    """Return a manager's address as host:port, without `tcp://`; the port defaults to 2377.
+
+    Raises InvalidArgument.
+    """
     try:
         host, port = split_address(text.removeprefix("tcp://"))
     except ValueError:
@@ -95,9 +99,11 @@ def resolve_addresses(
     data_path: str,
     autodetect: bool = True,
 ) -> NodeAddresses:
-    """Resolve the requested addresses. Raises InvalidArgument with dockerd's messages.
+    """Resolve the requested addresses.
 
-    With `autodetect`, the system's only address is advertised if none is given.
+    Raises InvalidArgument with dockerd's messages. The advertise address defaults to a specific
+    listen address, or else, with `autodetect`, to the system's only address. Its port defaults to
+    the listen port, and the data path address to its host.
     """
     try:
         host, port = split_address(listen.removeprefix("tcp://"))
@@ -143,7 +149,11 @@ def _resolve_host(
     *,
     allow_unspecified: bool = False,
 ) -> str:
-    """Resolve an interface name or IP address. Raises InvalidArgument with `error_message`."""
+    """Resolve an interface name to its only address, or validate an IP address.
+
+    Raises InvalidArgument, with `error_message` for an invalid address or a disallowed unspecified
+    one.
+    """
     for interface in interfaces:
         if interface.name == text:
             return _get_only_address(interface)
@@ -181,7 +191,10 @@ def _get_only_address(interface: HostInterface) -> str:
 
 
 def get_system_address(interfaces: Sequence[HostInterface]) -> str:
-    """Return the system's only address, IPv4 before IPv6. Raises InvalidArgument."""
+    """Return the system's only address, IPv4 before IPv6, ignoring loopback and link-local.
+
+    Raises InvalidArgument if there is none, or several of that IP version.
+    """
     usable = [interface for interface in interfaces if not interface.loopback]
     for version in (4, 6):
         candidates = [

@@ -54,7 +54,7 @@ def get_signing_root(cluster: Cluster) -> KeyPair:
 
 
 def describe_issuer(cluster: Cluster) -> NodeTls:
-    """Return subject and key of the root that signs now."""
+    """Return the certificate, subject and public key of the root that signs now."""
     return _describe_root(get_signing_root(cluster).certificate)
 
 
@@ -94,7 +94,10 @@ def issue_certificate(
     *,
     backdated: bool = False,
 ) -> str:
-    """Sign a node's certificate; during a rotation append the intermediate."""
+    """Sign a node's certificate with the cluster's expiry; in a rotation, append the intermediate.
+
+    Only a manager's certificate names `address`.
+    """
     certificate = ca.sign(
         get_signing_root(cluster),
         csr.encode(),
@@ -115,7 +118,10 @@ class NodeCertificateAuthority:
         self._external = external
 
     def authenticate(self, identity: NodeSubject) -> NodeSubject | None:
-        """Return the holder's current identity: None if removed, a worker if demoted."""
+        """Return the holder's current identity: a worker if demoted.
+
+        Returns None if the node was removed or belongs to another cluster.
+        """
         node = self._store.tables.find(Node, identity.node_id)
         cluster = self._store.tables.find_named(Cluster, CLUSTER_NAME)
         if node is None or cluster is None or cluster.id != identity.cluster_id:
@@ -147,7 +153,11 @@ class NodeCertificateAuthority:
         )
 
     async def _sign(self, cluster: Cluster, node: Node, request: CertificateRequest) -> str:
-        """Sign with the external CA if the signing root has one, else with the root's key."""
+        """Sign with the external CA if the signing root has one, else with the root's key.
+
+        During a rotation, the intermediate is appended. Only a manager's certificate names its
+        address. Raises InvalidCsr or SigningFailed.
+        """
         root = get_signing_root(cluster)
         urls = list_signer_urls(cluster, root.certificate.decode())
         if not urls and root.key:
@@ -167,7 +177,11 @@ class NodeCertificateAuthority:
         return ca.normalize(certificate) + cluster.next_ca_cross
 
     async def report_membership(self, node_id: str, certificate: bytes) -> MembershipState:
-        """Return the node's role, the roots and the managers; record who signed its certificate."""
+        """Return the node's role, the current issuer, the roots and the managers.
+
+        If the signing root issued `certificate`, records that in the node, best effort. Raises
+        Unauthenticated if the node is not a member.
+        """
         cluster = get_cluster(self._store)
         node = self._get_node(node_id)
         tls = describe_issuer(cluster)
@@ -195,7 +209,11 @@ class NodeCertificateAuthority:
         return {node.id: node.manager.addr for node in nodes if node.manager}
 
     async def _register(self, cluster: Cluster, request: CertificateRequest) -> Node:
-        """Return the node for the request's key, creating it in the role of its join token."""
+        """Return the node for the request's key, creating it in the role of its join token.
+
+        An existing node keeps its role, but the token must still be valid. Raises InvalidJoinToken
+        or NoQuorum.
+        """
         role = get_token_role(cluster, request.token)
         node_id = derive_node_id(request.csr)
         existing = self._store.tables.find(Node, node_id)

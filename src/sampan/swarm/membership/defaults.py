@@ -55,7 +55,11 @@ class SwarmNetworkOptions(Struct, frozen=True):
 def parse_network_options(
     pools: Sequence[str], subnet_size: int, data_path_port: int
 ) -> SwarmNetworkOptions:
-    """Check the settings and fill in defaults. Raises InvalidArgument with dockerd's messages."""
+    """Check the settings and fill in defaults.
+
+    Raises InvalidArgument with dockerd's messages. The subnet size must be at most /29 and fit each
+    pool, and the port must be from 1024 to 49151.
+    """
     size = subnet_size or DOCKER_PREFIX_LENGTH
     if size > MAX_SUBNET_PREFIX_LENGTH:
         raise InvalidArgument(f"subnet size is out of range: {size}")
@@ -77,7 +81,12 @@ def parse_network_options(
 
 
 def check_settings(spec: SwarmSpec) -> None:
-    """Check a complete spec. Raises InvalidArgument with swarmkit's messages."""
+    """Check a complete spec.
+
+    Raises InvalidArgument with swarmkit's messages. The name must be "default", certificates must
+    last an hour, the heartbeat period must be at least 1 s, the election tick must exceed the
+    heartbeat tick, and external CAs must be valid.
+    """
     check_external_cas(spec.CAConfig.ExternalCAs or ())
     if spec.Name != CLUSTER_NAME:
         raise RpcInvalidArgument("modification of cluster name is not allowed")
@@ -92,7 +101,11 @@ def check_settings(spec: SwarmSpec) -> None:
 
 
 def make_cluster(spec: SwarmSpec, options: SwarmNetworkOptions) -> Cluster:
-    """Return a new cluster with the root from the spec, or a new one. Raises InvalidArgument."""
+    """Return a new cluster with the root from the spec, or a new one.
+
+    Raises InvalidArgument. Merges the spec with the defaults, and removes its signing key.
+    Generates the join secrets and, with autolock, an unlock key.
+    """
     merged = merge_specs(spec, DEFAULT_SPEC)
     ca_config = spec.CAConfig
     check_settings(merged)
@@ -116,6 +129,10 @@ def make_cluster(spec: SwarmSpec, options: SwarmNetworkOptions) -> Cluster:
 
 
 def make_node(node_id: str, role: str, availability: str) -> Node:
+    """Return a new node whose desired and actual role is `role`.
+
+    The availability defaults to "active"; an invalid one raises InvalidArgument.
+    """
     return Node(
         id=node_id,
         spec=NodeSpec(Role=role, Availability=parse_availability(availability), Labels={}),

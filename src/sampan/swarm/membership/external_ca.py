@@ -65,7 +65,7 @@ class _CfsslResponse(msgspec.Struct, frozen=True):
 
 
 def check_external_cas(authorities: Sequence[ExternalCA]) -> None:
-    """Raise Refused unless all external CAs use CFSSL's protocol over HTTPS."""
+    """Raise RpcInvalidArgument unless all external CAs use CFSSL's protocol over HTTPS."""
     for authority in authorities:
         if authority.Protocol not in {"", CFSSL}:
             raise RpcInvalidArgument(
@@ -130,7 +130,10 @@ class ExternalSigner(msgspec.Struct, frozen=True):
     async def _try_urls(
         self, urls: Sequence[str], root: str, request: object, validate: Callable[[str], str]
     ) -> str:
-        """Return the first certificate for which `validate` returns "", or raise SigningFailed."""
+        """Return the first certificate for which `validate` returns "".
+
+        Logs each URL's failure, and raises the last SigningFailed if none succeeds.
+        """
         failure = SigningFailed("", "no URL is known")
         for url in urls:
             try:
@@ -145,7 +148,7 @@ class ExternalSigner(msgspec.Struct, frozen=True):
         raise failure
 
     async def check_reachable(self, urls: Sequence[str], root: str, label: str) -> None:
-        """Raise NoExternalCA unless one of the URLs answers."""
+        """Raise NoExternalCA unless a URL answers a GET, with any status; log failures."""
         for url in urls:
             try:
                 async with self._open_session(root) as session, session.get(url) as response:
@@ -157,14 +160,20 @@ class ExternalSigner(msgspec.Struct, frozen=True):
         raise NoExternalCA(label)
 
     async def fetch_root(self, url: str) -> str:
-        """Ask the CA's server for its own certificate, trusting the host's root CAs."""
+        """Ask the CA's server for its own certificate at `/info`, trusting the host's root CAs.
+
+        Raises InvalidArgument unless the URL ends in `/sign`, and SigningFailed.
+        """
         if not url.endswith(SIGN_PATH):
             raise InvalidArgument(f"external CA {url}: specify its certificate with cacert=FILE")
         certificate = await self._post(url.removesuffix(SIGN_PATH) + INFO_PATH, "", {"label": ""})
         return ca.normalize(certificate)
 
     async def _post(self, url: str, root: str, request: object) -> str:
-        """Post a signing request to a CFSSL server, trusting `root`; return the certificate."""
+        """Post a request to a CFSSL server, trusting `root`; return the certificate in its reply.
+
+        Raises SigningFailed for a connection failure, or a malformed or unsuccessful reply.
+        """
         try:
             async with (
                 self._open_session(root) as session,

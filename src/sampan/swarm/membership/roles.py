@@ -92,7 +92,7 @@ class Roles:
     async def _prune_members(self) -> None:
         """Remove etcd members that have had no node, or been learners, for too long.
 
-        Failures are logged.
+        While none is stale, checks only every `PRUNE_INTERVAL_S`. Failures are logged.
         """
         node_member_ids = {
             node.manager.member_id for node in self._store.tables.all(Node) if node.manager

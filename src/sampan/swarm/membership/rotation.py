@@ -37,7 +37,8 @@ def update_cluster(
 ) -> Cluster:
     """Return the cluster with the new spec, rotated secrets and any requested next root.
 
-    Pass the result to `verify_external_cas` before storing it. Raises InvalidArgument.
+    Autolock creates an unlock key if there is none; without autolock, the key is cleared. Pass the
+    result to `verify_external_cas` before storing it. Raises InvalidArgument.
     """
     defaults.check_settings(spec)
     new = replace(cluster, version=version, spec=spec)
@@ -108,7 +109,9 @@ def _drop_next_root(cluster: Cluster) -> Cluster:
 async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[SwarmSpec, str]:
     """Return a new swarm's spec with the certificates of its external CAs, and their root or "".
 
-    Missing certificates are fetched from the CAs' servers. Raises Refused or SigningFailed.
+    Missing certificates are fetched from the CAs' servers. Without external CAs, or with a signing
+    certificate, the spec is unchanged and the root is "". Raises InvalidArgument, also if their
+    certificates differ, or SigningFailed.
     """
     authorities = spec.CAConfig.ExternalCAs or []
     check_external_cas(authorities)
@@ -131,7 +134,8 @@ async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[
 async def verify_external_cas(cluster: Cluster, signer: ExternalSigner) -> Cluster:
     """Probe the required external CAs, and return the cluster with its next root cross-signed.
 
-    Raises NoExternalCA, SigningFailed, or Refused if the CA re-encodes a user-supplied root's name.
+    Raises NoExternalCA, SigningFailed, or RpcInvalidArgument if the CA re-encodes a user-supplied
+    root's name.
     """
     current = cluster.ca_certificate
     next_root = cluster.next_ca_certificate

@@ -68,6 +68,7 @@ class MembershipRoutes(Collaborator):
         return Response(body=get_cluster(self.store).ca_certificate.encode())
 
     async def _issue(self, call: PeerCall, request: CertificateRequest) -> IssuedCertificate:
+        """Issue a certificate; the request's address defaults to the caller's remote address."""
         address = request.address or call.remote_address
         return await self.authority.issue(replace(request, address=address), call.identity)
 
@@ -75,6 +76,7 @@ class MembershipRoutes(Collaborator):
         return EmptyResponse()
 
     async def _describe_membership(self, call: PeerCall, _: None) -> MembershipState:
+        """Return the caller's membership; record its issuer if that is the signing root."""
         assert call.certificate is not None
         return await self.authority.report_membership(call.node_id, call.certificate)
 
@@ -115,7 +117,10 @@ class MembershipRoutes(Collaborator):
         )
 
     async def _promote(self, node_id: str, request: PromotionRequest) -> EmptyResponse:
-        """Promote a new manager's etcd member from learner to voter."""
+        """Promote a new manager's etcd member from learner to voter.
+
+        Raises StoreModeMismatch with an external etcd, and NoQuorum.
+        """
         if self.members is None:
             raise StoreModeMismatch(external=True)
         try:

@@ -34,7 +34,7 @@ class SwarmApi(Collaborator):
 
     @property
     def control(self) -> ManagerApi:
-        """Return the manager's API. Raises NotManager, NodeIsWorker, Locked and others."""
+        """Return the manager's API. Raises NotManager, NodeIsWorker, SwarmLocked and others."""
         store = self.node.get_store()
         if self._cached is None or self._cached[0] is not store:
             control = ManagerApi(
@@ -53,13 +53,19 @@ class SwarmApi(Collaborator):
         await self.node.wait_for_manager()
 
     async def refresh(self) -> None:
-        """Wait until this manager's replica has all changes that any manager has confirmed."""
+        """Wait until this manager's replica has all changes that any manager has confirmed.
+
+        First waits for a starting manager. Errors of the refresh are ignored, as on a worker.
+        """
         await self.wait_for_manager()
         with suppress(SampanError):  # no manager: there's nothing to be read
             await self.node.get_store().refresh()
 
     def get_info(self) -> SwarmInfo:
-        """Return this node's swarm status for `docker info`, with the cluster's on a manager."""
+        """Return this node's swarm status for `docker info`.
+
+        A working manager adds the cluster's info, and warnings about nearly full networks.
+        """
         info = self.node.get_info()
         if not info.ControlAvailable:
             return info
@@ -71,7 +77,10 @@ class SwarmApi(Collaborator):
             return info
 
     async def init(self, request: InitRequest) -> str:
-        """Create a swarm; return the node's id once the node has registered, as dockerd does."""
+        """Create a swarm; return the node's id once the node is ready, as dockerd does.
+
+        After `READY_TIMEOUT_S`, returns the id anyway.
+        """
         node_id = await self.node.init(request)
         with suppress(SampanError):
             await wait_until(lambda: self._is_ready(node_id), READY_TIMEOUT_S)

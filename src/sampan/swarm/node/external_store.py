@@ -50,9 +50,10 @@ class ExternalStore:
 
 
 async def check_init(etcd: ExternalEtcd | None, *, force_new_cluster: bool) -> None:
-    """Check that a swarm may be created.
+    """Check that a swarm may be created in the external etcd; do nothing without one.
 
-    Raises ForceNewClusterUnsupported, PrefixInUse, EtcdUnavailable, EtcdRejected.
+    Tries each endpoint once. Raises ForceNewClusterUnsupported, PrefixInUse, EtcdUnavailable,
+    EtcdRejected.
     """
     if etcd is None:
         return

@@ -45,6 +45,7 @@ class KeyringLock:
         self._identity = identity
 
     async def run(self) -> None:
+        """Sync the keyring's encryption now and after each cluster change, until cancelled."""
         with self._store.watch() as commits:
             await self._sync()
             async for commit in commits:

@@ -73,7 +73,8 @@ async def _request_certificate(pending: PendingJoin, address: str) -> IssuedCert
 async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> IssuedCertificate:
     """Obtain and return this node's certificate, saving the keyring and the new state.
 
-    Raises a manager's rejection, or NodeUnreachable after `attempts` tries (None: unlimited).
+    Raises a manager's rejection, or NodeUnreachable after `attempts` tries (None: unlimited). Other
+    Unavailable errors are retried without counting.
     """
     pending = identity.state.join
     assert pending is not None
@@ -106,7 +107,8 @@ async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> Is
 async def announce_departure(identity: NodeIdentity) -> None:
     """Tell a manager that this node has left, so that its tasks are replaced immediately.
 
-    Stop the agent first, or it would register again. Failures are only logged.
+    Stop the agent first, or it would register again. Does nothing without a keyring or another
+    manager. Failures are only logged.
     """
     managers = identity.state.managers.items()
     others = [address for node_id, address in managers if node_id != identity.state.node_id]

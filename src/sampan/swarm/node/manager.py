@@ -201,6 +201,7 @@ class ManagerRole:
         )
 
     def _is_store_unresponsive(self) -> bool:
+        """Return whether leadership is being tracked and has no current status from etcd."""
         return self._leadership is not None and self._leadership.status is None
 
     async def _start_member(self, stack: AsyncExitStack, *, force_new_cluster: bool) -> None:
@@ -241,7 +242,10 @@ class ManagerRole:
         await self._identity.save_state(replace(self._identity.state, store_joined=True))
 
     async def _start_external(self, stack: AsyncExitStack, external: ExternalStore) -> None:
-        """Join the swarm's store in an external etcd; resign from its election at the end."""
+        """Join the store in an external etcd, save that state, and claim or verify the prefix.
+
+        `stack` resigns from the election.
+        """
         identity = self._identity
         if not identity.state.store_joined:
             await self._join_store("")
@@ -385,7 +389,10 @@ async def create_first_objects(
 async def become_only_manager(
     store: Store, identity: NodeIdentity, members: EmbeddedEtcdMembers, peer_url: str
 ) -> None:
-    """After `init --force-new-cluster`, store this node as manager and all others as workers."""
+    """After `init --force-new-cluster`, store this node as manager and all others as workers.
+
+    Also updates the etcd member's peer URL if it has changed.
+    """
     state = identity.state
     status = await members.fetch_status()
     if any(member.peer_url != peer_url for member in await members.list()):

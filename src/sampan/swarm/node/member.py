@@ -168,7 +168,11 @@ class MemberRole:
         return {node.id: node.manager.addr for node in nodes if node.manager}
 
     async def _poll_membership(self) -> None:
-        """Fetch and apply this node's membership; log failures or record them in `error`."""
+        """Fetch and apply this node's membership; a success clears `error`.
+
+        Unauthenticated is recorded in `error`; other failures are only logged. A single manager
+        skips the poll while its store is unchanged and no renewal is due.
+        """
         store = self.manager.store if self.manager and self.manager.is_alone else None
         revision = store.tables.revision if store else 0
         if revision and revision == self._synced_revision and datetime.now(UTC) < self._renew_at:
@@ -187,7 +191,11 @@ class MemberRole:
             log.warning(fields("swarm membership not kept up", reason=error))
 
     async def _apply_membership(self, membership: MembershipState) -> None:
-        """Adopt the current managers, root CAs and role, renewing the certificate if needed."""
+        """Adopt the current managers, root CAs and role, renewing the certificate if needed.
+
+        A manager restarts etcd when a root is dropped. After a renewal, calls a manager again so
+        that it sees the new certificate.
+        """
         identity = self._identity
         if membership.managers and membership.managers != identity.state.managers:
             await identity.save_state(replace(identity.state, managers=membership.managers))
@@ -214,7 +222,7 @@ class MemberRole:
         return by_old_root or datetime.now(UTC) >= self._renew_at
 
     async def _renew_certificate(self) -> None:
-        """Get and store a new certificate for a new key."""
+        """Get and store a certificate for a new key, reload TLS, and schedule the next renewal."""
         keyring = self._keyring
         state = self._identity.state
         key = ca.generate_key().decode()
@@ -231,7 +239,11 @@ class MemberRole:
         log.info(fields("certificate renewed", node=issued.node_id, role=issued.role))
 
     async def _change_role(self) -> None:
-        """Start the manager after a promotion; after a demotion stop it and erase its store."""
+        """Start the manager after a promotion; after a demotion stop it and erase its store.
+
+        A demotion also drops the data keys and unlock key. The exchange server runs only on a
+        worker.
+        """
         identity = self._identity
         if self.role == "manager":
             await self._exchange_supervisor.stop()  # the store takes its port
@@ -247,7 +259,10 @@ class MemberRole:
         self._start_exchange()
 
     async def _restart_etcd(self) -> None:
-        """Restart etcd at a random moment: it reads the roots only at its start."""
+        """Restart etcd, which reads the roots only at its start.
+
+        With several managers, first waits a random time up to `ETCD_RESTART_JITTER_S`.
+        """
         if len(self._identity.state.managers) > 1:
             await asyncio.sleep(RNG.uniform(0, ETCD_RESTART_JITTER_S))
         if self.manager is not None:
