@@ -99,7 +99,10 @@ class AttachSession:
                 return
 
     def _send_input(self, report_start: Callable[[], None]) -> None:
-        """Forward stdin to the container until EOF or the detach keys are pressed."""
+        """Forward stdin to the container until EOF or the detach keys are pressed.
+
+        EOF half-closes the connection; the detach keys abort it. An OSError ends the copy silently.
+        """
         report_start()
         keys = self._make_detach_keys()
         try:

@@ -350,7 +350,10 @@ def list_rows() -> list[str]:
 
 
 def find_row(name: str) -> str:
-    """Return the name of the COMMAND_TABLE row for a command such as "container run", or ""."""
+    """Return the name of the COMMAND_TABLE row for a command such as "container run", or "".
+
+    `ALIASES` are not resolved.
+    """
     if read_row(name):
         return name
     if name in EXTRA_NAMES:

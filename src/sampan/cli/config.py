@@ -29,6 +29,7 @@ _PROXY_VARIABLES = {
 
 
 def get_config_directory(environment: dict[str, str]) -> str:
+    """Return DOCKER_CONFIG, or else `$HOME/.docker`."""
     return environment.get("DOCKER_CONFIG") or environment.get("HOME", "") + "/.docker"
 
 
@@ -79,7 +80,10 @@ class ConfigFile:
         return {name: str(value) for name, value in self.get_section("HttpHeaders").items()}
 
     def get_proxy_variables(self, address: str) -> dict[str, str]:
-        """Return the upper- and lowercase proxy environment variables for an engine address."""
+        """Return the upper- and lowercase proxy environment variables for an engine address.
+
+        An address without its own entry uses "default".
+        """
         proxies = self.get_section("proxies")
         settings = proxies.get(address) or proxies.get("default") or {}
         variables: dict[str, str] = {}

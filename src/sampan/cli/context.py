@@ -44,6 +44,7 @@ class Context:
 
     @property
     def client(self) -> Client:
+        """Return the API client, created on first use with DOCKER_API_VERSION and HttpHeaders."""
         if self._client is None:
             from sampan.client.api import Client
 

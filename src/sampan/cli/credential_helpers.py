@@ -28,7 +28,10 @@ class HelperFailed(Internal):
 
 
 def get(name: str, key: str) -> Auth:
-    """Return a registry's credentials from the helper `name`, or {}. Raises HelperFailed."""
+    """Return a registry's credentials from the helper `name`, or {}. Raises HelperFailed.
+
+    The keys are `serveraddress`, and either `identitytoken` or `username` and `password`.
+    """
     try:
         response = _decode_output(_run_helper(name, "get", "getting", key))
     except HelperFailed as error:
@@ -92,6 +95,7 @@ def _run_helper(name: str, subcommand: str, action: str, stdin: str) -> bytes:
 
 
 def _decode_output(text: bytes) -> dict[str, object]:
+    """Decode a helper's JSON object; {} if empty or not an object. Raises HelperFailed."""
     try:
         response = decode(text) if text.strip() else {}
     except NotJson as error:

@@ -103,7 +103,8 @@ def erase_credentials(config: ConfigFile, key: str, legacy_keys: list[str]) -> N
 def get_auth(config: ConfigFile, key: str) -> Auth:
     """Return the credentials for a registry's key, or {}. Raises HelperFailed.
 
-    DOCKER_AUTH_CONFIG takes precedence. `auths` is used only if no credential helper is configured.
+    DOCKER_AUTH_CONFIG takes precedence. `auths` is used only if no credential helper is configured;
+    without an exact key there, an entry for the same host matches.
     """
     if env_auth := _read_env_auths(config).get(key):
         return env_auth

@@ -10,14 +10,17 @@ ELLIPSIS = "…"
 
 
 def shorten_id(identifier: str) -> str:
+    """Return the first 12 characters of an ID, without `sha256:`."""
     return identifier.removeprefix("sha256:")[:SHORT_ID_LENGTH]
 
 
 def shorten(text: str, length: int) -> str:
+    """Cut the text to `length` characters, the last of which is an ellipsis if it was cut."""
     return text if len(text) <= length else text[: length - 1] + ELLIPSIS
 
 
 def format_age(created_s: float) -> str:
+    """Format the time since a Unix timestamp, such as "5 minutes ago"."""
     return format_human_duration(time.time() - created_s) + " ago"
 
 
@@ -62,6 +65,7 @@ def format_bool(value: object) -> str:
 
 
 def format_labels(labels: Mapping[str, str] | None) -> str:
+    """Join the labels as sorted `key=value` pairs with commas."""
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items()))
 
 

@@ -1,7 +1,7 @@
 """The CLI entry point: global flags, subcommand dispatch and exit statuses.
 
 Startup dominates the run time of a listing, so imports are lazy: a subcommand's module is loaded
-through `verbs.VERBS`, and help through `usage`. The modules that a listing loads use only `sys`,
+through `command_table`, and help through `usage`. The modules that a listing loads use only `sys`,
 `_socket` and `_json`.
 
 The exit status is 1 for a failed request or invalid arguments. It is 125 for a flag syntax error,
@@ -64,6 +64,7 @@ def get_version() -> str:
 
 
 def _format_version() -> str:
+    """Return the `--version` line; when run as `docker`, in Docker's form with the commit."""
     if PROGRAM != "docker":
         return f"Sampan version {get_version()}\n"
     from sampan.lib import build_info
@@ -72,7 +73,10 @@ def _format_version() -> str:
 
 
 def find_subcommand(args: Sequence[str]) -> tuple[str, int]:
-    """Return the longest subcommand that `args` start with and its word count, or ("", 0)."""
+    """Return the longest subcommand that `args` start with and its word count, or ("", 0).
+
+    An alias is returned as the name that it stands for.
+    """
     max_words = MAX_COMMAND_WORDS if args and args[0] in GROUPS else 1
     for count in range(min(len(args), max_words), 0, -1):
         spelling = " ".join(args[:count])
@@ -104,7 +108,11 @@ def load_command(command_name: str) -> Command:
 
 
 def find_tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None:
-    """Return the client's TLS files from flags and environment; None if TLS is off."""
+    """Return the client's TLS files from flags and environment; None if TLS is off.
+
+    The defaults are in DOCKER_CERT_PATH, else in the configuration directory. A missing default
+    client certificate or key is "".
+    """
     verify = flags.get_bool("tlsverify") or bool(environment.get("DOCKER_TLS_VERIFY"))
     if not (verify or flags.get_bool("tls")):
         return None
@@ -164,7 +172,10 @@ def _report_argument_count(command_name: str, command: Command, message: str) ->
 
 
 def _report_failure(command_name: str, command: Command, error: SampanError) -> int:
-    """Print the error and its hint to stderr, and return the exit status."""
+    """Print the error and its hint to stderr, and return the exit status.
+
+    An Exit has its own status and no hint; other errors get the command's `failure_status`.
+    """
     if isinstance(error, Exit):
         if error.message:
             sys.stderr.write(error.message + "\n")
@@ -182,7 +193,11 @@ def _report_failure(command_name: str, command: Command, error: SampanError) -> 
 
 
 def _run_subcommand(context: Context, command_name: str, arguments: list[str]) -> int:
-    """Parse a subcommand's arguments, run it, and return its status; errors are printed."""
+    """Parse a subcommand's arguments, run it, and return its status; errors are printed.
+
+    Also handles --help, an unknown subcommand of a group, the argument count and content trust, and
+    sets `context.command_name`.
+    """
     command = load_command(command_name)
     try:
         argv = ["--", *arguments] if command.raw else arguments
@@ -233,7 +248,11 @@ def _check_log_level(flags: Flags) -> None:
 
 
 def _check_content_trust(context: Context, command: Command, flags: Flags) -> None:
-    """Raise SampanError if content trust is requested, because Sampan cannot verify signatures."""
+    """Raise SampanError if content trust is requested, because Sampan cannot verify signatures.
+
+    Only commands with --disable-content-trust are checked. That flag overrides
+    DOCKER_CONTENT_TRUST.
+    """
     if not any(flag.name == DISABLE_TRUST_FLAG for flag in command.flags):
         return
     is_requested = context.environment.get("DOCKER_CONTENT_TRUST", "").lower() in {"1", "t", "true"}

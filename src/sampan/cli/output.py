@@ -33,7 +33,10 @@ LIST_FORMAT = Flag("--format string", "Format output: table, json, or a Go templ
 def align_columns(
     lines: Sequence[Sequence[str]], *, min_width: int = MIN_WIDTH, gap: int = PADDING
 ) -> str:
-    """Format cells in columns; a column spans the adjacent lines that have it, as in tabwriter."""
+    """Format cells in columns; a column spans the adjacent lines that have it, as in tabwriter.
+
+    A line's last cell is not padded, and lines without cells are dropped.
+    """
     padded = [list(cells) for cells in lines]
     for column in range(max(map(len, padded), default=0) - 1):
         run: list[list[str]] = []
@@ -96,7 +99,10 @@ class Listing:
         return [TemplateRow(self.type_name, self.columns, item) for item in items]
 
     def _render_template(self, items: Iterable[object], format_text: str, *, strict: bool) -> str:
-        """Render the items with a Go template; `strict` tries it even without items."""
+        """Render the items with a Go template; `strict` tries it even without items.
+
+        A `table ` prefix adds the headings, and aligns the tab-separated cells.
+        """
         is_table = format_text.startswith("table ")
         body = format_text[5:].strip() if is_table else format_text
         template = parse_template(unescape(body), offset=6 if is_table else 0)

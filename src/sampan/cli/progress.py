@@ -15,7 +15,11 @@ MIN_COLUMNS_FOR_BAR = 110
 
 
 def format_progress(detail: dict[str, Any], columns: int, now_s: float) -> str:
-    """Return "[====>    ]  1.2MB/3.4MB", or "1.2MB" while the total is unknown."""
+    """Return "[====> ] 1.2MB/3.4MB", or "1.2MB" while the total is unknown.
+
+    The bar needs more than MIN_COLUMNS_FOR_BAR columns. With `start`, the remaining seconds are
+    appended. A detail with `units` gives plain counts, and one without counts gives "".
+    """
     current = detail.get("current") or 0
     total = detail.get("total") or 0
     if current <= 0 and total <= 0:
@@ -49,7 +53,10 @@ class ProgressScreen:
         self._rows: dict[str, int] = {}
 
     def show(self, message: dict[str, Any]) -> None:
-        """Redraw the line of a progress message's id; print a new line if it has no id."""
+        """Redraw the line of a progress message's id; print a new line if it has no id.
+
+        A message without an id also forgets the earlier lines, so that known ids get new ones.
+        """
         item_id = message.get("id") or ""
         detail = message.get("progressDetail") or {}
         if not item_id:
@@ -81,7 +88,11 @@ def _format_plain(message: dict[str, Any]) -> str:
 
 
 def show_progress(messages: Iterable[dict[str, Any]], out: TextIO | None) -> None:
-    """Print progress messages to `out`, unless it is None. Raises Exit on an error message."""
+    """Print progress messages to `out`, unless it is None. Raises Exit on an error message.
+
+    The exit status is the error's code, or 1. `aux` messages are skipped. Byte counts are shown
+    only on a terminal.
+    """
     screen = None
     if out is not None and out.isatty():
         from sampan.cli.terminal import get_size

@@ -25,7 +25,10 @@ class BadReference(InvalidArgument):
 
 
 def split_reference(text: str) -> tuple[str, str]:
-    """Return an image's canonical name, and its tag or digest or "". Raises BadReference."""
+    """Return an image's canonical name, and its tag or digest or "". Raises BadReference.
+
+    If both are present, the digest is returned.
+    """
     if len(text) == 64 and _HEX_DIGITS.issuperset(text):
         raise BadReference(
             f"invalid repository name ({text}), cannot specify 64-byte hexadecimal strings"
@@ -49,7 +52,10 @@ def _split_tag(text: str) -> tuple[str, str]:
 
 
 def split_domain(name: str) -> tuple[str, str]:
-    """Return the registry's host and the repository's path there."""
+    """Return the registry's host and the repository's path there.
+
+    The default host is docker.io, where a single-component path gets `library/`.
+    """
     first, slash, rest = name.partition("/")
     is_domain = slash and (
         "." in first or ":" in first or first == "localhost" or first.lower() != first

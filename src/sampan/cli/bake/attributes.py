@@ -30,7 +30,11 @@ def _read_string_map(value: object) -> dict[str, str]:
 def _make_entry_list_reader(
     expand_shorthand: Callable[[str], dict[str, Any]],
 ) -> Callable[[object], list[Target]]:
-    """Return a reader of lists of objects or `key=value` strings, with a shorthand fallback."""
+    """Return a reader of lists of objects or `key=value` strings, with a shorthand fallback.
+
+    The reader returns dicts without duplicates or null members, skips empty strings, and raises
+    BadHcl for an invalid entry.
+    """
 
     def read_item(item: object) -> dict[str, Any]:
         if isinstance(item, dict):
@@ -78,7 +82,11 @@ def _reject_shorthand(text: str) -> dict[str, str]:
 
 
 def _read_secrets(value: object) -> list[Target]:
-    """Parse a bake target's secrets to dicts with `id` and `src` or `env`."""
+    """Parse a bake target's secrets to dicts with `id` and `src` or `env`.
+
+    `source` is renamed to `src`, and `type` is dropped. With `type=env` and no `env`, the variable
+    is named by `src`, else by `id`.
+    """
     secrets = _make_entry_list_reader(_reject_shorthand)(value)
     return [
         {"src" if key == "source" else key: text for key, text in item.items() if key != "type"}
@@ -151,7 +159,11 @@ def read_attribute(key: str, value: object) -> Any:
 
 
 def merge_attributes(target: Target, attributes: Mapping[str, Any]) -> None:
-    """Merge `attributes` into `target` in place: maps are merged, some lists are appended."""
+    """Merge `attributes` into `target` in place: maps are merged, some lists are appended.
+
+    The lists `inherits`, `platforms`, `tags`, `cache-to` and `output` are replaced. None values are
+    skipped.
+    """
     for key, value in attributes.items():
         if key in _MAP_ATTRIBUTES and value is not None:
             target[key] = {**target.get(key, {}), **value}
@@ -172,6 +184,8 @@ class Overrides:
         """Record one `--set` override for the targets that match its pattern.
 
         Raises InvalidArgument for invalid syntax, and UnknownTarget if no target matches.
+        `args.NAME` without a value takes it from the environment, and is ignored if it is unset
+        there.
         """
         path, equals, value = override.partition("=")
         pattern, dot, key = path.removesuffix("+").partition(".")
@@ -191,7 +205,11 @@ class Overrides:
             changes[key] = [*values, value], path.endswith("+")
 
     def apply(self, name: str, target: Target) -> None:
-        """Apply the changes for `name` to `target`. Raises InvalidArgument for an unknown key."""
+        """Apply the changes for `name` to `target`. Raises InvalidArgument for an unknown key.
+
+        A scalar takes the last value. A list is replaced, except with `+=` and for `annotations`,
+        `attest` and `entitlements`. The keys `push` and `load` change `output`.
+        """
         for path, (values, is_append) in self._by_target.get(name, {}).items():
             key, _, member = path.partition(".")
             key = _ALIASES.get(key, key)
@@ -218,7 +236,12 @@ class Overrides:
 
 
 def _toggle_output(outputs: list[Target], key: str, enabled: bool) -> list[Target]:
-    """Return the outputs with `push` or `load` switched on or off; file outputs are kept."""
+    """Return the outputs with `push` or `load` applied.
+
+    `push` is set on image outputs; if false, it drops registry outputs. If true, `push` adds an
+    image output when all outputs are docker ones, and `load` adds a docker output when all are
+    image, registry or oci ones. A false `load` changes nothing.
+    """
     if key == "push":
         outputs = [
             {**output, "push": to_text(enabled)} if output["type"] == "image" else output

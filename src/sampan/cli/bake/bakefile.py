@@ -159,7 +159,11 @@ class BakeFile:
         self.groups["default"] = {"targets": make_constant(list(targets))}
 
     def _add_file(self, file: HclBlock) -> None:
-        """Add the constants, variables, functions, groups and targets of a parsed file."""
+        """Add the constants, variables, functions, groups and targets of a parsed file.
+
+        A variable or function replaces an earlier one, a group is merged, and target blocks
+        accumulate. Raises BadHcl for an unknown block type.
+        """
         self._constants |= file.attributes
         for block in file.blocks:
             if block.kind == "variable":
@@ -188,7 +192,11 @@ class BakeFile:
         return self._values[name]
 
     def _evaluate(self, name: str) -> object:
-        """Compute a constant's or variable's value; the environment overrides a default."""
+        """Compute a constant's or variable's value; the environment overrides a default.
+
+        For a typed variable, `NAME_JSON` takes precedence over `NAME`. An unset variable without
+        type or default is "". Raises BadHcl for an unknown name.
+        """
         if name in self._constants:
             return self._constants[name](BakeScope(self))
         if name not in self._variables:
@@ -336,7 +344,10 @@ def _convert(text: str, convert: Callable[[object], object]) -> object:
 
 
 def _expand_matrix(attributes: Mapping[str, Expression], base_scope: BakeScope) -> list[BakeScope]:
-    """Return one scope for each combination of the matrix's values."""
+    """Return one scope for each combination of the matrix's values.
+
+    Without a matrix, returns only `base_scope`. Raises BadHcl if a value is not a list.
+    """
     if "matrix" not in attributes:
         return [base_scope]
     scopes = [base_scope]
@@ -365,7 +376,8 @@ def _resolve_inheritance(
 ) -> Target:
     """Return a target merged over the targets that it inherits, with the overrides applied.
 
-    Raises UnknownTarget, or InvalidArgument for an inheritance cycle.
+    Drops `inherits` and empty `contexts` entries; `network = "host"` adds the `network.host`
+    entitlement. Raises UnknownTarget, or InvalidArgument for an inheritance cycle.
     """
     if name not in targets:
         raise UnknownTarget(name)

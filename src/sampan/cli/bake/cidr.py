@@ -9,7 +9,7 @@ def compute_host(prefix: str, number: int) -> str:
 
 
 def compute_netmask(prefix: str) -> str:
-    """Return the dotted netmask of an IPv4 network in CIDR notation."""
+    """Return the dotted netmask of an IPv4 network in CIDR notation. Raises ValueError for IPv6."""
     network = _parse_network(prefix)
     if network.version != 4:
         raise ValueError("IPv6 has no netmasks")
@@ -17,7 +17,10 @@ def compute_netmask(prefix: str) -> str:
 
 
 def compute_subnet(prefix: str, new_bits: int, number: int) -> str:
-    """Return subnet `number` of a CIDR network whose prefix grows by `new_bits`."""
+    """Return subnet `number` of a CIDR network whose prefix grows by `new_bits`.
+
+    Raises ValueError if `number` does not fit in `new_bits`.
+    """
     network = _parse_network(prefix)
     if not 0 <= number < 1 << new_bits:
         raise ValueError(f"{new_bits} bits are not enough for the number {number}")
@@ -27,7 +30,10 @@ def compute_subnet(prefix: str, new_bits: int, number: int) -> str:
 
 
 def list_subnets(prefix: str, *new_bits: int) -> list[str]:
-    """Return consecutive subnets whose prefixes are longer by `new_bits`, each aligned."""
+    """Return consecutive subnets whose prefixes are longer by `new_bits`, each aligned.
+
+    Raises ValueError if they do not fit in the network.
+    """
     network = _parse_network(prefix)
     next_address = int(network.network_address)
     subnets = []

@@ -16,7 +16,11 @@ _COMPOSE_LABEL_PREFIX = "com.docker.compose."
 
 
 def load_compose_targets(files: list[str], environment: Mapping[str, str]) -> dict[str, Target]:
-    """Return a target for each built service; dots in names become `_`. Raises InvalidArgument."""
+    """Return a target for each built service; dots in names become `_`. Raises InvalidArgument.
+
+    All profiles are active. Targets have relative paths and their `x-bake` fields, but not
+    Compose's own labels or output. The default tag is the service's image.
+    """
     project = load_project(LoadOptions(files=files, environment=environment, profiles=["*"]))
     services = [service for service in project.services.values() if service.build is not None]
     targets = {}
@@ -58,7 +62,10 @@ def _make_extra_attributes(build: BuildSection) -> Target:
 
 
 def _merge_x_bake(target: Target, extension: Mapping[str, Any]) -> None:
-    """Merge the fields of `x-bake` into `target`. A list may be a space-separated string."""
+    """Merge the fields of `x-bake` into `target`. A list may be a space-separated string.
+
+    Lists are appended and scalars replaced; in maps, the target's entries take precedence.
+    """
     for key, value in extension.items():
         if key in LIST_ATTRIBUTES:
             items = value.split() if isinstance(value, str) else value

@@ -27,7 +27,11 @@ Privilege = tuple[str, str]  # name, and a real path for file system access
 
 
 def list_privileges(target: Mapping[str, Any]) -> Iterator[Privilege]:
-    """Yield the entitlements that the target needs, including those granted by default."""
+    """Yield the entitlements that the target needs, including those granted by default.
+
+    Besides the declared ones, these are `fs.read` for local contexts, the Dockerfile, secret files,
+    caches and SSH keys, `fs.write` for output and cache destinations, and `ssh` for an agent.
+    """
     yield from ((name.partition("=")[0], "") for name in target.get("entitlements", ()))
     context = target.get("context", "").removeprefix(CWD_PREFIX)
     sources = [context, *target.get("contexts", {}).values()]
@@ -61,7 +65,10 @@ def list_privileges(target: Mapping[str, Any]) -> Iterator[Privilege]:
 
 
 def parse_grants(values: Iterable[str]) -> list[Privilege]:
-    """Return the privileges that the values of `--allow` grant. Raises InvalidArgument."""
+    """Return the privileges that the values of `--allow` grant. Raises InvalidArgument.
+
+    `fs=PATH` grants both read and write access, and the path `*` means the root directory.
+    """
     grants = []
     for value in values:
         name, _, path = value.partition("=")
@@ -76,7 +83,10 @@ def parse_grants(values: Iterable[str]) -> list[Privilege]:
 
 
 def list_missing_grants(needed: Iterable[Privilege], granted: Iterable[Privilege]) -> list[str]:
-    """Return the `--allow` flags that would grant the needed privileges which aren't granted."""
+    """Return the `--allow` flags that would grant the needed privileges which aren't granted.
+
+    The flags are sorted. A granted path covers everything below it.
+    """
     grants = list(granted)
     return sorted(
         f"--allow={name}={path}" if path else f"--allow={name}"

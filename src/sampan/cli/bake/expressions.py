@@ -96,7 +96,11 @@ def make_constant(value: object) -> Expression:
 
 
 def make_binary(operation: Operator, left: Expression, right: Expression) -> Expression:
-    """Return the expression that applies a binary operator to two expressions."""
+    """Return the expression that applies a binary operator to two expressions.
+
+    Both operands are always evaluated. A whole result is an int, and division by zero raises
+    BadHcl.
+    """
 
     def compute(scope: Scope) -> object:
         try:
@@ -122,7 +126,10 @@ def make_lookup(operand: Expression, key: Expression) -> Expression:
 
 
 def make_splat(operand: Expression, member: Expression) -> Expression:
-    """Return the expression `operand[*].member`. Each item is bound to the name `*`."""
+    """Return the expression `operand[*].member`. Each item is bound to the name `*`.
+
+    Null counts as an empty list, and any other non-list as a single item.
+    """
 
     def evaluate(scope: Scope) -> object:
         value = operand(scope)
@@ -133,7 +140,11 @@ def make_splat(operand: Expression, member: Expression) -> Expression:
 
 
 def list_bindings(names: list[str], source: object) -> list[dict[str, object]]:
-    """Return the variable bindings of a `for` expression, one mapping per iteration."""
+    """Return the variable bindings of a `for` expression, one mapping per iteration.
+
+    One name gets the value; two get the key or index, and the value. Objects are iterated in key
+    order. Raises BadHcl unless `source` is a list or an object.
+    """
     if isinstance(source, dict):
         pairs: list[tuple[object, object]] = sorted(source.items())
     elif isinstance(source, list):

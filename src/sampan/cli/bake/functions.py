@@ -81,7 +81,10 @@ def _find_first(values: Sequence[Any], predicate: Callable[[Any], bool]) -> Any:
 def _filter_by_membership(
     sets: Sequence[list[Any]], predicate: Callable[[int], object]
 ) -> list[Any]:
-    """Return the values for which `predicate` accepts the number of sets that contain them."""
+    """Return the values for which `predicate` accepts the number of sets that contain them.
+
+    A value appears once for each set that contains it.
+    """
     return [
         value
         for members in sets
@@ -104,17 +107,23 @@ def _contains(items: list[Any], value: object) -> bool:
 
 
 def _find_index(items: list[Any], value: object) -> int:
+    """Return the index of the first equal item. Raises StopIteration if there is none."""
     return next(index for index, item in enumerate(items) if is_equal(item, value))
 
 
 def _chunk(items: list[Any], size: int) -> list[list[Any]]:
+    """Split the list into chunks of `size`; 0 gives a single chunk."""
     return (
         [items[index : index + size] for index in range(0, len(items), size)] if size else [items]
     )
 
 
 def _make_range(*bounds: float) -> list[Any]:
-    """Return HCL's `range`: it counts down if the end is lower, and steps may be fractions."""
+    """Return HCL's `range`: it counts down if the end is lower, and steps may be fractions.
+
+    `bounds` are `[start,] end[, step]`; the end is excluded. Raises BadHcl for more than 1024
+    values.
+    """
     start, end = bounds[:2] if len(bounds) > 1 else (0, bounds[0])
     step = bounds[2] if len(bounds) > 2 else 1 if end >= start else -1
     size = max(0, math.ceil((end - start) / step))
@@ -124,7 +133,10 @@ def _make_range(*bounds: float) -> list[Any]:
 
 
 def _slice(sequence: Any, start: int, size: int) -> Any:
-    """Return `size` items from `start`, or all the rest for a negative size."""
+    """Return `size` items from `start`, or all the rest for a negative size.
+
+    A negative `start` counts from the end.
+    """
     start += len(sequence) if start < 0 else 0
     return sequence[start:] if size < 0 else sequence[start : start + size]
 

@@ -54,6 +54,7 @@ class HclParser(HclTokenizer):
         return root
 
     def _parse_body(self, block: HclBlock) -> None:
+        """Parse attributes and nested blocks into `block`; a block keeps only its last label."""
         while self._kind == "name":
             name = self._advance()
             if self._accept("="):
@@ -131,6 +132,7 @@ class HclParser(HclTokenizer):
         return make_splat(operand, self._parse_postfix(lambda scope: scope.resolve("*")))
 
     def _parse_term(self) -> Expression:
+        """Parse a string, heredoc, number, name, call, list, object or parenthesized expression."""
         kind = self._kind
         if kind == "quote":
             return self._parse_string()
@@ -169,6 +171,7 @@ class HclParser(HclTokenizer):
         return lambda scope: scope.call(name, arguments)
 
     def _parse_list(self) -> Expression:
+        """Parse a list or a `for` expression after its `[`."""
         if self._kind == "name" and self._lexeme == "for":
             return self._parse_for("]")
         items = []
@@ -180,6 +183,7 @@ class HclParser(HclTokenizer):
         return lambda scope: [item(scope) for item in items]
 
     def _parse_object(self) -> Expression:
+        """Parse an object or a `for` expression after its `{`; a bare key is a literal name."""
         if self._kind == "name" and self._lexeme == "for":
             return self._parse_for("}")
         items = []
@@ -241,6 +245,7 @@ class HclParser(HclTokenizer):
         return template
 
     def _parse_heredoc(self) -> Expression:
+        """Parse a heredoc as a template, up to its marker line; `<<-` removes the indentation."""
         match = re.compile(rf"^[ \t]*{self._heredoc_marker}\s*$", re.MULTILINE).search(
             self._text, self._offset
         )
@@ -341,6 +346,7 @@ class HclParser(HclTokenizer):
             self._offset += 1
 
     def _read_escape(self) -> str:
+        """Consume one backslash escape and return its character. Raises BadHcl if invalid."""
         char = self._text[self._offset + 1 : self._offset + 2]
         size = {"u": 4, "U": 8}.get(char, 0)
         code = self._text[self._offset + 2 : self._offset + 2 + size]

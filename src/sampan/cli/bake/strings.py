@@ -22,7 +22,10 @@ _FORMAT_DIRECTIVE = re.compile(r"%([-+# 0]*)(\d*)((?:\.\d*)?)(?:\[(\d+)\])?(.)")
 
 
 def _compile(pattern: str) -> re.Pattern[str]:
-    """Compile an RE2 pattern with Python's `re`."""
+    """Compile an RE2 pattern with Python's `re`.
+
+    Translates POSIX classes, the end-of-text anchor and named groups. Classes match only ASCII.
+    """
     pattern = re.sub(r"\[:(\w+):\]", lambda match: _POSIX_CLASSES[match[1]], pattern)
     return re.compile(pattern.replace(r"\z", r"\Z").replace("(?<", "(?P<"), re.ASCII)
 
@@ -90,7 +93,11 @@ def format_values(template: str, *values: object) -> str:
 
 
 def _format_directive(flags: str, width: str, precision: str, verb: str, value: Any) -> str:
-    """Format one value for a Go-style `%` directive, given in its parts."""
+    """Format one value for a Go-style `%` directive, given in its parts.
+
+    `%v` renders null, lists and objects as JSON. Raises BadHcl for an unsupported verb or an
+    unconvertible value.
+    """
     if verb == "v" and ("#" in flags or value is None or isinstance(value, list | dict)):
         flags = flags.replace("#", "")
         value = encode(value, sort_keys=True, escape_html=True)
@@ -110,7 +117,10 @@ def _format_directive(flags: str, width: str, precision: str, verb: str, value: 
 
 
 def format_lists(template: str, *values: object) -> list[str]:
-    """Call `format_values` for each position of the lists; other values are repeated."""
+    """Call `format_values` for each position of the lists; other values are repeated.
+
+    Raises BadHcl if the lists differ in length.
+    """
     sizes = {len(value) for value in values if isinstance(value, list)} or {1}
     if len(sizes) > 1:
         raise BadHcl("the lists must be of the same length")

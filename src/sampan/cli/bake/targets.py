@@ -37,7 +37,10 @@ _FLAGS = {
 
 
 def _format_item(item: Any) -> str:
-    """Return a list's item as a flag's value: text as it is, an object as CSV."""
+    """Return a list's item as a flag's value: text as it is, an object as CSV.
+
+    An SSH entry becomes `id=path,...`, and an object with only an id becomes that id.
+    """
     if isinstance(item, str):
         return item
     if "paths" in item:
@@ -50,7 +53,10 @@ def _format_item(item: Any) -> str:
 
 
 def normalise_context(source: str) -> str:
-    """Return a context as `build` takes it: without `cwd://`, and with a normalised path."""
+    """Return a context as `build` takes it: without `cwd://`, and with a normalised path.
+
+    URLs and `target:` references are not normalised. An empty path becomes `.`.
+    """
     path = source.removeprefix(CWD_PREFIX)
     return (
         path
@@ -60,7 +66,10 @@ def normalise_context(source: str) -> str:
 
 
 def list_build_args(target: Mapping[str, Any], contexts: Mapping[str, str]) -> list[str]:
-    """Return the `build` flags of a target, without `--file`; `contexts` are the named ones."""
+    """Return the `build` flags of a target, without `--file`; `contexts` are the named ones.
+
+    The context argument is not included either.
+    """
     args = []
     for key, flag in _FLAGS.items():
         value = target.get(key) or []
@@ -102,7 +111,10 @@ def order_targets(selected: list[str], targets: Mapping[str, Mapping[str, Any]])
 
 
 def prepare_for_print(target: Mapping[str, Any], *, is_selected: bool) -> dict[str, Any]:
-    """Return a target for `--print`: with defaults, without empty values, `${` escaped."""
+    """Return a target for `--print`: with defaults, without empty values, `${` escaped.
+
+    A target that is not selected gets the output `cacheonly`.
+    """
     printable = {**target, "context": normalise_context(target.get("context", ""))}
     printable["dockerfile"] = target.get("dockerfile") or "Dockerfile"
     if not is_selected:

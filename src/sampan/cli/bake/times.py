@@ -15,6 +15,10 @@ _UTC_NAMES = {"ZZZ": "UTC", "Z": "Z"}
 
 
 def _parse_time(timestamp: str | float) -> datetime:
+    """Parse an ISO 8601 time, or whole Unix seconds as UTC.
+
+    Raises ValueError for invalid text or a missing time zone.
+    """
     if isinstance(timestamp, str):
         parsed = datetime.fromisoformat(timestamp)
         if parsed.tzinfo is None:
@@ -24,21 +28,27 @@ def _parse_time(timestamp: str | float) -> datetime:
 
 
 def _format_rfc3339(timestamp: datetime) -> str:
+    """Format a time to whole seconds, with `Z` for UTC."""
     return timestamp.isoformat(timespec="seconds").replace("+00:00", "Z")
 
 
 def format_now() -> str:
+    """Return the current UTC time in RFC 3339 format, to whole seconds."""
     return _format_rfc3339(datetime.now(UTC))
 
 
 def add_duration(timestamp: str, duration: str) -> str:
+    """Add a Go duration to an RFC 3339 time, keeping its zone. Raises ValueError."""
     return _format_rfc3339(
         _parse_time(timestamp) + timedelta(microseconds=parse_duration_ns(duration) / 1000)
     )
 
 
 def format_timestamp(layout: str, timestamp: str | float) -> str:
-    """Format a time by a layout such as `YYYY-MM-DD`, with quoted literals; `X` is Unix time."""
+    """Format a time by a layout such as `YYYY-MM-DD`, with quoted literals; `X` is Unix time.
+
+    Raises ValueError for an unknown specifier or an invalid time.
+    """
     parsed = _parse_time(timestamp)
     if layout == "X":
         return str(int(parsed.timestamp()))

@@ -25,7 +25,11 @@ class HclTokenizer:
         self._heredoc_marker = ""
 
     def _advance(self) -> str:
-        """Advance by one token, and return the one that was current."""
+        """Advance by one token, and return the one that was current.
+
+        Skips white space and comments. At the end, kind and lexeme are "". Raises BadHcl for an
+        unexpected character.
+        """
         previous = self._lexeme
         while True:
             match = _TOKEN.match(self._text, self._offset)
@@ -55,5 +59,6 @@ class HclTokenizer:
         return True
 
     def _expect(self, symbol: str) -> None:
+        """Skip the current token if it is `symbol`; otherwise raise BadHcl."""
         if not self._accept(symbol):
             raise self._make_error(f"expected {symbol!r} instead of {self._lexeme or 'the end'!r}")

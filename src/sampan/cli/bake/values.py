@@ -27,7 +27,10 @@ def to_text(value: object) -> str:
 
 
 def to_number(value: object) -> Number:
-    """Convert a number or its text to a number. Raises BadHcl."""
+    """Convert a number or its text to a number, an int if it is whole.
+
+    Raises BadHcl, also for booleans, infinity and NaN.
+    """
     try:
         if isinstance(value, str):
             value = int(value) if value.removeprefix("-").isdigit() else float(value)
@@ -61,7 +64,10 @@ def to_object(value: object) -> dict[str, Any]:
 
 
 def to_set(values: Iterable[Any]) -> list[Any]:
-    """Sort and deduplicate `values`. If any value is a string, all are converted to strings."""
+    """Sort and deduplicate `values`. If any value is a string, all are converted to strings.
+
+    Lists and objects are deduplicated, but keep their order.
+    """
     elements = list(values)
     if any(isinstance(value, str) for value in elements):
         elements = [to_text(value) for value in elements]

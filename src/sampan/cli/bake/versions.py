@@ -23,7 +23,10 @@ def satisfies_constraint(version: str, constraint: str) -> bool:
 
 
 def _parse(text: str) -> tuple[list[int], str]:
-    """Return a version's numbers and its pre-release part. Raises ValueError."""
+    """Return a version's numbers and its pre-release part. Raises ValueError.
+
+    A leading `v`, trailing wildcards and build metadata are dropped.
+    """
     match = _VERSION.fullmatch(text)
     if match is None:
         raise ValueError(f"{text!r} is not a valid version")
@@ -39,7 +42,11 @@ def _make_key(numbers: list[int], prerelease: str = "") -> SortKey:
 
 
 def _meets_bound(version: str, op: str, bound: str) -> bool:
-    """Return whether a semantic version meets one constraint, such as `>=` `1.2`."""
+    """Return whether a semantic version meets one constraint, such as `>=` `1.2`.
+
+    A partial bound such as `1.2` stands for all of 1.2.x. A pre-release meets only a bound that
+    names a pre-release. An empty or unknown operator means equality.
+    """
     numbers, prerelease = _parse(bound)
     parsed = _parse(version)
     if parsed[1] and not prerelease:

@@ -40,7 +40,11 @@ def open_agents(paths_by_id: Mapping[str, list[str]]) -> Iterator[dict[str, str]
 
 @contextmanager
 def _start_agent(keys: list[str]) -> Iterator[str]:
-    """Run an ssh-agent with these key files, and yield its socket."""
+    """Run an ssh-agent with these key files, and yield its socket.
+
+    The agent is terminated on exit. Raises Exit if ssh-agent is missing or fails, or if a key
+    cannot be loaded.
+    """
     with tempfile.TemporaryDirectory(prefix="sampan-ssh-") as directory:
         address = f"{directory}/agent.sock"
         try:
@@ -137,7 +141,10 @@ def make_add_request(content: bytes) -> bytes | None:
 
 
 def _read_strings(data: bytes, count: int = 0) -> tuple[list[bytes], bytes]:
-    """Return `count` length-prefixed strings (0 means all) and the remaining bytes."""
+    """Return `count` length-prefixed strings (0 means all) and the remaining bytes.
+
+    Stops at a truncated string, and pads the result to `count` with empty strings.
+    """
     strings: list[bytes] = []
     while len(data) >= 4 and (not count or len(strings) < count):
         size = int.from_bytes(data[:4], "big")

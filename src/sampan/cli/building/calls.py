@@ -82,7 +82,10 @@ def print_call_result(call: FrontendCall, response: Mapping[str, str]) -> int:
 
 
 def _print_lint_warnings(response: Mapping[str, str]) -> None:
-    """Print the lint warnings of a build check, and how many there are."""
+    """Print the lint warnings of a build check, and how many there are.
+
+    The count is omitted if the result has a build error.
+    """
     text = response.get("result.txt", "").rstrip("\n")
     results = json.loads(response.get("result.json", "{}"))
     count = len(results.get("warnings") or ())

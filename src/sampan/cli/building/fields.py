@@ -63,7 +63,12 @@ def parse_pairs(text: str, *, known: frozenset[str] | None = None) -> dict[str, 
 
 
 def parse_output(text: str) -> OutputFlag:
-    """Parse a value of -o. Raises ValueError."""
+    """Parse a value of -o. Raises ValueError.
+
+    A bare path is a local output, and "-" a tar archive on stdout. `registry` becomes `image`,
+    pushed by default, and `docker` without `dest` becomes `moby`. `tar` and `oci` default to
+    stdout.
+    """
     if text == "-":
         return OutputFlag("tar", {}, "-")
     if "=" not in text:
@@ -89,7 +94,10 @@ def parse_output(text: str) -> OutputFlag:
 
 
 def parse_annotation(text: str) -> dict[str, str]:
-    """Convert `[KIND[PLATFORM],...:]NAME=VALUE` to attributes of exporters. Raises ValueError."""
+    """Convert `[KIND[PLATFORM],...:]NAME=VALUE` to attributes of exporters. Raises ValueError.
+
+    The keys are `annotation.NAME` without a kind, else `annotation-KIND[PLATFORM].NAME`.
+    """
     name, _, value = text.partition("=")
     kinds, colon, key = name.partition(":")
     if not colon:
@@ -119,7 +127,9 @@ def parse_cache_entry(text: str) -> tuple[str, dict[str, str]]:
 def parse_secret(text: str, environment: Mapping[str, str]) -> tuple[str, Callable[[], bytes]]:
     """Parse a --secret value, and return the ID and a function that reads the secret.
 
-    Raises ValueError for invalid fields, or for a file that is missing or too large.
+    With only an ID, the secret is the environment variable of that name if it is set, else the
+    file. An unset `env` variable gives an empty secret. Raises ValueError for invalid fields, or
+    for a file that is missing or too large.
     """
     pairs = parse_pairs(text)
     kind = pairs.pop("type", "")
@@ -153,7 +163,10 @@ def _read_file(path: str) -> bytes:
 
 
 def parse_agent(text: str, environment: Mapping[str, str]) -> tuple[str, list[str]]:
-    """Parse a value of --ssh; return the id and the socket or key files. Raises ValueError."""
+    """Parse a value of --ssh; return the id and the socket or key files. Raises ValueError.
+
+    The default is SSH_AUTH_SOCK. Every path must exist.
+    """
     identifier, _, paths = text.partition("=")
     if not identifier:
         raise ValueError(f"invalid ssh value '{text}'")

@@ -26,7 +26,8 @@ _FRONTEND_ATTRIBUTES = {  # flag -> frontend attribute
 def list_limits(flags: Flags) -> dict[str, str]:
     """Return the limits as frontend attributes. --resource overrides the individual flags.
 
-    Raises Exit for an invalid --resource value.
+    Unset limits and 0, except in a cpuset, are omitted. Raises Exit for an invalid --resource
+    value.
     """
     args = []
     for item in flags.get_list("resource"):

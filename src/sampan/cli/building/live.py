@@ -44,9 +44,11 @@ class LiveDisplay:
         self._draw(finished=False)
 
     def finish(self) -> None:
+        """Draw all steps a last time, marked FINISHED and without statuses or logs."""
         self._draw(finished=True)
 
     def _draw(self, *, finished: bool) -> None:
+        """Replace the previously drawn block with the current one, and flush."""
         columns, rows = _measure_terminal(self._out)
         block = self._render_block(columns, rows, finished=finished)
         up = f"\x1b[{self._drawn_lines}A" if self._drawn_lines else ""
@@ -76,6 +78,10 @@ class LiveDisplay:
     def _render_step(
         self, step: TracedStep, columns: int, now_s: float, *, finished: bool
     ) -> list[str]:
+        """Return the step's row with its CANCELED, ERROR or CACHED prefix and its duration.
+
+        Unless the step or the build has finished, its last statuses and log lines follow.
+        """
         prefix = "CANCELED " if step.is_canceled else "ERROR " if step.error else ""
         prefix = prefix or ("CACHED " if step.cached else "")
         duration = f"{step.get_duration_s(now_s):.1f}s"
@@ -105,13 +111,17 @@ class LiveDisplay:
 
 
 def _choose_colour(step: TracedStep) -> str:
+    """Return red for a failed step, blue for a completed one, else ""."""
     if step.error:
         return _RED
     return _BLUE if step.is_completed else ""
 
 
 def fit_width(text: str, columns: int) -> str:
-    """Cut or pad a text to exactly `columns` wide, and drop its control characters."""
+    """Cut or pad a text to exactly `columns` wide, and drop its control characters.
+
+    Tabs are expanded, and wide characters count as two columns.
+    """
     chars: list[str] = []
     used = 0
     for char in text.expandtabs(4):
@@ -126,7 +136,10 @@ def fit_width(text: str, columns: int) -> str:
 
 
 def _measure_terminal(out: TextIO) -> tuple[int, int]:
-    """Return columns and rows, without the last column: some terminals wrap there."""
+    """Return columns and rows, without the last column: some terminals wrap there.
+
+    The minimum is 40 by 5. Returns (79, 24) if `out` is not a terminal.
+    """
     try:
         size = os.get_terminal_size(out.fileno())
     except (OSError, ValueError):

@@ -19,13 +19,16 @@ _DEFAULT_FILE = "/Dockerfile"
 
 
 def _get_refs_dir(context: Context) -> str:
-    """Return the directory in which buildx keeps the local paths of past builds."""
+    """Return the directory of past builds' local paths, under BUILDX_CONFIG if that is set."""
     root = context.environment.get("BUILDX_CONFIG") or f"{context.directory}/buildx"
     return f"{root}/refs/{BUILDER_NODE}"
 
 
 def save_local_paths(context: Context, reference: str, source: str, dockerfile: str) -> None:
-    """Store the paths of a build's context and Dockerfile; a failure to write is ignored."""
+    """Store the paths of a build's context and Dockerfile; a failure to write is ignored.
+
+    For a local context, both are made absolute, and the Dockerfile defaults to the context's.
+    """
     is_local = source != "-" and not source.startswith(REMOTE_PREFIXES)
     if is_local:
         source = os.path.abspath(source)
@@ -58,8 +61,7 @@ def remove_local_paths(context: Context, reference: str) -> None:
 
 
 def format_build_name(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:
-    """Return a build's display name. `source` and `dockerfile` are the result of
-    `load_local_paths`.
+    """Return a build's display name from its attributes and the result of `load_local_paths`.
 
     /src/shop                              shop
     /src/shop, /src/shop/web/Dockerfile    shop/web
@@ -76,7 +78,10 @@ def format_build_name(attributes: Mapping[str, str], source: str, dockerfile: st
 
 
 def _derive_name_from_paths(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:
-    """Derive a build's display name from its context directory and Dockerfile path."""
+    """Derive a build's display name from its context directory and Dockerfile path.
+
+    Without a local context, returns the `filename` attribute, or "" if that is `Dockerfile`.
+    """
     if source in {"", "-"} or source.startswith(REMOTE_PREFIXES):
         file = attributes.get("filename", "")
         return "" if file == _DEFAULT_FILE[1:] else file

@@ -29,7 +29,10 @@ class PlainDisplay:
         self._current_since_s = 0.0
 
     def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
-        """Queue an update's statuses, log lines and step outcomes, and print the due lines."""
+        """Queue an update's statuses, log lines and step outcomes, and print the due lines.
+
+        Only completed statuses are shown.
+        """
         for status in update.statuses:
             step = self._trace.steps.get(status.vertex)
             if step is not None and status.completed is not None:
@@ -63,9 +66,9 @@ class PlainDisplay:
         self._queued.setdefault(digest, []).append(line)
 
     def _print_due_lines(self) -> None:
-        """Print the current step's lines.
+        """Print the current step's queued lines, and switch to other steps that have some.
 
-        Switch steps when it finishes or after STEP_SWITCH_DELAY_S.
+        A running step is left only after STEP_SWITCH_DELAY_S. Completed steps are preferred.
         """
         while self._queued:
             current = self._current
@@ -84,7 +87,11 @@ class PlainDisplay:
         self._out.flush()
 
     def _switch_to(self, digest: str) -> None:
-        """Switch the output to the step with this digest, and print its queued lines."""
+        """Switch the output to the step with this digest, and print its queued lines.
+
+        On a change of step, first prints `#N ...` if the previous step is still running, a blank
+        line and the new step's name.
+        """
         step = self._trace.steps[digest]
         if self._current != digest:
             last = self._trace.steps.get(self._current)

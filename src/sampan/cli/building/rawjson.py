@@ -17,7 +17,10 @@ class RawJsonDisplay:
         self._out = out
 
     def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
-        """Print a build's status update as one line of JSON."""
+        """Print a build's status update as one line of JSON.
+
+        Empty sections and fields are omitted, and log data is base64.
+        """
         sections = {
             "vertexes": [
                 {
@@ -79,6 +82,7 @@ def _drop_empty(record: dict[str, Any]) -> dict[str, Any]:
 
 
 def _encode_warning(warning: VertexWarning) -> dict[str, Any]:
+    """Return a warning with BuildKit's JSON keys; texts are base64, and positions only lines."""
     info = warning.info
     return {
         "vertex": warning.vertex,
@@ -95,6 +99,7 @@ def _encode_warning(warning: VertexWarning) -> dict[str, Any]:
 
 
 def _encode_position(position: Position | None) -> dict[str, int]:
+    """Return `{"line": N}`, with 0 for None."""
     return {"line": position.line if position is not None else 0}
 
 
@@ -103,6 +108,7 @@ def _encode_base64(data: bytes) -> str:
 
 
 def _format_time(timestamp: Timestamp | None) -> str:
+    """Format a timestamp as RFC 3339 in UTC with nine decimals; None gives ""."""
     if timestamp is None:
         return ""
     date_time = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(timestamp.seconds))

@@ -27,7 +27,11 @@ _ARCHIVE_EXPORTERS = frozenset({"tar", "oci", "docker"})
 
 
 def list_outputs(flags: Flags) -> list[OutputFlag]:
-    """Return the outputs of -o, --push and --load; without any, the engine's store. Raises Exit."""
+    """Return the outputs of -o, --push and --load; without any, the engine's store. Raises Exit.
+
+    `--push` applies to existing image outputs, or else adds one. Several `tar=false` outputs, and
+    stdout as a destination if it is a terminal, are errors.
+    """
     parse = fields.wrap_flag_parser("output", fields.parse_output)
     outputs = [parse(text) for text in flags.get_list("output")]
     if flags.get_bool("push"):
@@ -53,7 +57,10 @@ def list_outputs(flags: Flags) -> list[OutputFlag]:
 
 
 def list_export_targets(outputs: list[OutputFlag]) -> dict[int, ExportTarget]:
-    """Return the local destinations, by the number of their exporter in the request."""
+    """Return the local destinations, by the number of their exporter in the request.
+
+    `cacheonly` outputs get no number, and outputs without a destination are omitted.
+    """
     exporting = [output for output in outputs if output.kind != "cacheonly"]
     return {number: _make_target(output) for number, output in enumerate(exporting) if output.dest}
 
@@ -74,7 +81,8 @@ def make_request(
 ) -> SolveRequest:
     """Return the Solve request for the flags; add named contexts and caches to `sources`.
 
-    Raises Exit.
+    Tags and annotations apply to every exporter. A `--call` request has no exporters and is not
+    recorded in the build history. Raises Exit for an invalid flag.
     """
     parse = fields.wrap_flag_parser("annotation", fields.parse_annotation)
     common_attributes = {
@@ -101,7 +109,11 @@ def make_request(
 
 
 def _list_attributes(context: Context, flags: Flags) -> dict[str, str]:
-    """Convert the build flags to the attributes of BuildKit's Dockerfile frontend."""
+    """Convert the build flags to the attributes of BuildKit's Dockerfile frontend.
+
+    The platform defaults to DOCKER_DEFAULT_PLATFORM. Empty values are omitted, except for labels,
+    build arguments and `no-cache`, where "" means all stages.
+    """
     platform = flags.get_text("platform") or context.environment.get("DOCKER_DEFAULT_PLATFORM", "")
     network = flags.get_text("network")
     call = find_call(flags)
@@ -130,7 +142,11 @@ def _list_attributes(context: Context, flags: Flags) -> dict[str, str]:
 
 
 def _list_build_args(context: Context, flags: Flags) -> dict[str, str]:
-    """Return the build arguments; a bare NAME takes its value from the environment, if set."""
+    """Return the build arguments; a bare NAME takes its value from the environment, if set.
+
+    The client config's proxy variables and SOURCE_DATE_EPOCH are defaults. `--explain` sets
+    SAMPAN_EXPLAIN.
+    """
     arguments: dict[str, str] = {}
     for item in flags.get_list("build-arg"):
         name, equals, value = item.partition("=")
@@ -177,7 +193,11 @@ def _list_contexts(flags: Flags, sources: LocalSources) -> dict[str, str]:
 
 
 def _list_caches(flags: Flags, flag: str, sources: LocalSources) -> list[CacheEntry]:
-    """Return the entries of --cache-to or --cache-from; add their directories to `sources`."""
+    """Return the entries of --cache-to or --cache-from; add their directories to `sources`.
+
+    A local cache's path is URL-quoted, and an imported one gets the digest of its tag if that
+    exists. Raises Exit for an invalid entry.
+    """
     caches = []
     for text in flags.get_list(flag):
         kind, attributes = fields.wrap_flag_parser(flag, fields.parse_cache_entry)(text)

@@ -65,7 +65,10 @@ class SilentDisplay:
 
 
 def choose_progress_mode(context: Context, flags: Flags) -> str:
-    """Return the progress mode, from the flags, the environment and the terminal. Raises Exit."""
+    """Return the progress mode: from --quiet, else --progress, else BUILDKIT_PROGRESS.
+
+    "auto" becomes "tty" if stderr is a terminal, else "plain". Raises Exit for an unknown mode.
+    """
     if flags.get_bool("quiet"):
         return "quiet"
     mode = flags.get_text("progress")
@@ -79,6 +82,7 @@ def choose_progress_mode(context: Context, flags: Flags) -> str:
 
 
 def make_display(mode: str, trace: Trace, out: TextIO, environment: Mapping[str, str]) -> Display:
+    """Return the display for a mode; any other mode is silent. NO_COLOR disables colours."""
     match mode:
         case "plain":
             from sampan.cli.building.plain import PlainDisplay
@@ -144,7 +148,10 @@ def run(context: Context, flags: Flags, source: str) -> int:
 def _write_indexes(
     request: SolveRequest, offer: SessionResources, response: Mapping[str, str]
 ) -> None:
-    """Write index.json of the directories that the engine has filled with blobs."""
+    """Write index.json of the directories that the engine has filled with blobs.
+
+    These are the `tar=false` outputs and the exported local caches.
+    """
     for target in offer.outputs.values():
         if target.is_layout:
             write_index(target.path, response)
@@ -156,7 +163,10 @@ def _write_indexes(
 
 
 def find_credentials(context: Context, host: str) -> tuple[str, str]:
-    """Return user and secret for a registry; an identity token has no user."""
+    """Return user and secret for a registry; an identity token has no user.
+
+    Returns ("", "") if no login is stored.
+    """
     auth = get_auth(context.config, DOCKER_HUB_AUTH_KEY if host in DOCKER_HUB_HOSTS else host)
     if auth.get("identitytoken"):
         return "", auth["identitytoken"]
@@ -189,7 +199,10 @@ def _solve_and_show(
 
 
 def _print_summary(flags: Flags, mode: str, trace: Trace) -> None:
-    """Print the warnings, and with --explain the reasons for cache misses."""
+    """Print the warnings, and with --explain the reasons for cache misses.
+
+    Writes to stderr. Warnings need the plain or tty mode, and rawjson prints nothing.
+    """
     if mode in {"plain", "tty"}:
         sys.stderr.write(summary.render_warnings(trace.warnings))
     if flags.get_bool("explain") and mode != "rawjson":

@@ -51,7 +51,8 @@ def prepare_sources(source: str, dockerfile: str, stack: ExitStack) -> LocalSour
 def _add_directory(source: str, dockerfile: str, sources: LocalSources, stack: ExitStack) -> None:
     """Add a local context directory and its Dockerfile to `sources`.
 
-    Raises Exit if either is missing.
+    Raises Exit if either is missing. The default is `Dockerfile` in the context, else `dockerfile`;
+    "-" reads it from stdin.
     """
     if not os.path.isdir(source):
         kind = "not a directory" if os.path.exists(source) else "not found"
@@ -75,7 +76,11 @@ def _add_directory(source: str, dockerfile: str, sources: LocalSources, stack: E
 
 
 def _add_stdin(dockerfile: str, sources: LocalSources, stack: ExitStack) -> None:
-    """Add stdin to `sources`: as the context if it is an archive, else as the Dockerfile."""
+    """Add stdin to `sources`: as the context if it is an archive, else as the Dockerfile.
+
+    A Dockerfile gets an empty temporary context. Raises Exit if stdin is empty, if `dockerfile` is
+    "-", or if it is set and stdin is not an archive.
+    """
     if dockerfile == "-":
         raise Exit(
             1, "ERROR: invalid argument: can't use stdin for both build context and dockerfile"

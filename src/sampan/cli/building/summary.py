@@ -33,7 +33,10 @@ _MAX_LOG_LINES = 50
 
 
 def render_explanations(trace: Trace) -> str:
-    """Render the list of build steps that missed the cache, each with its reason."""
+    """Render the list of build steps that missed the cache, each with its reason.
+
+    Without any, the text says that all steps were cached.
+    """
     explanations = [
         f"  #{step.number} {step.name}: {step.reason.removeprefix('not cached: ')}\n"
         for step in trace.list_cache_misses()
@@ -46,6 +49,7 @@ def render_explanations(trace: Trace) -> str:
 
 
 def render_warnings(warnings: list[VertexWarning]) -> str:
+    """Render the warnings as a list under their count; return "" if there are none."""
     if not warnings:
         return ""
     count = "1 warning" if len(warnings) == 1 else f"{len(warnings)} warnings"
@@ -54,6 +58,7 @@ def render_warnings(warnings: list[VertexWarning]) -> str:
 
 
 def _render_warning(warning: VertexWarning) -> str:
+    """Return the warning's short text, with `(line N)` appended unless it names a line."""
     text = warning.short.decode("utf-8", "replace")
     line = next((span.start.line for span in warning.ranges if span.start is not None), 0)
     return f"{text} (line {line})" if line and "(line " not in text else text
@@ -65,7 +70,10 @@ def render_failure(trace: Trace, status: Status) -> str:
 
 
 def _render_log(trace: Trace) -> Iterator[str]:
-    """Yield the last log lines of the failed build step, between separator lines."""
+    """Yield the last log lines of the failed build step, between separator lines.
+
+    Yields nothing without a failed step or output.
+    """
     step = trace.find_failed_step()
     if step is None or not step.lines:
         return
@@ -76,7 +84,10 @@ def _render_log(trace: Trace) -> Iterator[str]:
 
 
 def _render_source(status: Status) -> Iterator[str]:
-    """Yield the Dockerfile excerpts in an error's details, with failed lines marked."""
+    """Yield the Dockerfile excerpts in an error's details, with failed lines marked.
+
+    Malformed details are skipped.
+    """
     for detail in status.details:
         if not detail.type_url.endswith(_SOURCE_TYPE_URL):
             continue

@@ -31,6 +31,7 @@ def format_size(size_bytes: float) -> str:
 
 
 def to_seconds(time: Timestamp | None) -> float:
+    """Return the timestamp as Unix seconds; None gives 0."""
     return 0.0 if time is None else time.seconds + time.nanos / 1e9
 
 
@@ -72,14 +73,20 @@ class TracedStep:
         return max(0.0, (self.completed_s or now_s) - self.started_s)
 
     def update(self, record: VertexRecord) -> None:
-        """Update the step's times, cached flag and error from a vertex record."""
+        """Update the step's times, cached flag and error from a vertex record.
+
+        Unset fields keep their previous values.
+        """
         self.started_s = to_seconds(record.started) or self.started_s
         self.completed_s = to_seconds(record.completed) or self.completed_s
         self.cached = record.cached or self.cached
         self.error = record.error or self.error
 
     def add_log(self, log: VertexLog) -> list[TracedLine]:
-        """Add output, and return the lines that are now complete."""
+        """Add output, and return the lines that are now complete.
+
+        A log on EXPLANATION_STREAM also sets `reason`.
+        """
         if log.stream == EXPLANATION_STREAM:
             self.reason = log.msg.decode("utf-8", "replace").strip()
         data = self._partial_lines.pop(log.stream, b"") + log.msg
@@ -124,7 +131,11 @@ class Trace:
         self.warnings: list[VertexWarning] = []
 
     def add(self, update: StatusResponse) -> list[tuple[str, TracedLine]]:
-        """Apply an update; return the new lines of output, each with its step's digest."""
+        """Apply an update; return the new lines of output, each with its step's digest.
+
+        Numbers new steps from 1, flushes a completed step's partial lines and collects warnings.
+        Statuses and logs of unknown steps are dropped.
+        """
         new_lines: list[tuple[str, TracedLine]] = []
         for record in update.vertexes:
             step = self.steps.get(record.digest)
@@ -143,7 +154,7 @@ class Trace:
         return new_lines
 
     def find_failed_step(self) -> TracedStep | None:
-        """Return the step that made the build fail, or None."""
+        """Return the last step that has an error and was not canceled, or None."""
         failed_steps = [step for step in self.steps.values() if step.error and not step.is_canceled]
         return failed_steps[-1] if failed_steps else None
 

@@ -58,7 +58,10 @@ def _is_pattern(text: str) -> bool:
 
 
 def _normalize_target(text: str) -> str:
-    """Make a path absolute. Keep a volume name, and strip trailing slashes from a name pattern."""
+    """Make a path absolute. Keep a volume name, and strip trailing slashes from a name pattern.
+
+    A path starts with `.` or `~`, or has a slash before any colon.
+    """
     if _is_pattern(text) and ("/" not in text.rstrip("/") or text.startswith("**/")):
         return text.rstrip("/")
     is_path = text.startswith((".", "~")) or "/" in text.partition(":")[0]
@@ -129,7 +132,7 @@ def _parse_backup_selector(text: str) -> dict[str, object]:
 
 
 def _require_features(context: Context, flags: Flags, target: str) -> None:
-    """Raise an error if the engine is too old for one of the requested options."""
+    """Raise EngineTooOld if the engine does not support backups or a requested option."""
     client = context.client
     client.require(BACKUPS, "backups")
     for name, feature in _FEATURE_BY_FLAG.items():
@@ -146,7 +149,10 @@ def _require_features(context: Context, flags: Flags, target: str) -> None:
 
 
 def _make_request(context: Context, flags: Flags, **request: object) -> dict[str, object]:
-    """Build a job's request body, and check that the engine supports the requested options."""
+    """Build a job's request body, and check that the engine supports the requested options.
+
+    The body has `settings`, the fields of `request` and the --backup selector.
+    """
     body = {"settings": _read_settings(context, flags), **request}
     body |= _parse_backup_selector(flags.get_text("backup"))
     _require_features(context, flags, str(request.get("target", "")))
@@ -154,13 +160,18 @@ def _make_request(context: Context, flags: Flags, **request: object) -> dict[str
 
 
 def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> Any:
+    """Run a backup job built from the flags, print its messages, and return its listing or None.
+
+    Raises SampanError if the job fails.
+    """
     return _follow_job(context, kind, _make_request(context, flags, **request))
 
 
 def _follow_job(context: Context, kind: str, body: dict[str, object]) -> Any:
     """Run a backup job on the engine, print its messages, and return its listing or None.
 
-    Dump data is written to stdout. Raises SampanError if the job fails or the stream is truncated.
+    Progress and warnings go to stderr, and dump data to stdout. Raises SampanError if the job fails
+    or the stream is truncated.
     """
     response = context.client.post_raw(f"/backups/{kind}", body={**body, "progress": True})
     listing = None
@@ -189,7 +200,10 @@ def _follow_job(context: Context, kind: str, body: dict[str, object]) -> Any:
 
 
 def _print_next_backup(context: Context) -> None:
-    """Print the time of the next backup, because the first backup sets a schedule automatically."""
+    """Print the time of the next backup, if one is scheduled.
+
+    The first backup sets a schedule automatically.
+    """
     status = context.client.find("/backups/status")
     if status and status["due_ns"]:
         context.println(f"Next backup: {format_next_run(status['due_ns'] / NANOS)}")
@@ -198,7 +212,8 @@ def _print_next_backup(context: Context) -> None:
 def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
     """Create a backup, or list what would be backed up with --dry-run.
 
-    A dry run raises Exit if the backup would be incomplete.
+    With --to, --schedule or --timezone, also prints the time of the next backup. A dry run raises
+    Exit if the backup would be incomplete.
     """
     if not flags.get_bool("dry-run"):
         _run_job(context, flags, "save")
@@ -224,6 +239,7 @@ def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> None:
 
 
 def _format_file_name(row: dict[str, Any]) -> str:
+    """Return the file's name, as a quoted Python literal if it has unprintable characters."""
     return str(row["Name"]) if row["Name"].isprintable() else repr(row["Name"])
 
 

@@ -45,7 +45,7 @@ def _make_choice_check(*choices: str) -> Callable[[str], str]:
 def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
     """Convert a Compose project to Kubernetes or ECS manifests, and report unconverted settings.
 
-    Returns 3 if --strict is set and a setting was dropped, otherwise 0.
+    Returns 3 if --strict is set and a setting was dropped, otherwise 0. Raises Exit without --to.
     """
     if not flags.get_text("to"):
         raise Exit(1, f"--to is required: one of {', '.join(TARGETS)}")
@@ -108,8 +108,7 @@ def _load_source(context: Context, flags: Flags, names: list[str]) -> Conversion
 
 
 def _write_files(context: Context, output_dir: str, files: dict[str, str]) -> None:
-    """Write the files into the directory `output_dir`, creating it if necessary, and print their
-    paths.
+    """Write the files into `output_dir`, creating it if necessary, and print their paths.
 
     Existing files are overwritten. New secret manifests get mode 0600. Raises Exit on an I/O error.
     """

@@ -6,6 +6,7 @@ from sampan.lib.text.flags import Flags
 
 
 def run_daemon(context: Context, _flags: Flags, args: list[str]) -> int:
+    """Run the daemon's entry point with `args` and return its status; --help adds examples."""
     # Imported by name, because the command line may not depend on the daemon.
     module = __import__("sampan.daemon.main", fromlist=["entry"])
     status = int(module.entry(args))

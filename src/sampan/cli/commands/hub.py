@@ -47,7 +47,10 @@ def _run_command(context: Context, entry: str, args: list[str], *extra_args: obj
 
 
 def run_hub(context: Context, _flags: Flags, args: list[str]) -> int:
-    """Run the image registry server in this process."""
+    """Run the image registry server in this process.
+
+    A first argument that is not a flag is reported as an unknown subcommand.
+    """
     if args and not args[0].startswith("-"):
         from sampan.cli.usage import report_unknown_command
 
@@ -61,7 +64,10 @@ def _format_listing(columns: Columns, items: Sequence[object], format_text: str)
 
 
 def _make_hub_command(entry: str, usage: str, *extra_args: object) -> Command:
-    """Return a subcommand that calls the hub's "module:function", appending `extra_args`."""
+    """Return a subcommand that calls the hub's "module:function", appending `extra_args`.
+
+    With `extra_args`, a first argument `ls` or `rm` becomes `list` or `remove`.
+    """
 
     def run(context: Context, _flags: Flags, args: list[str]) -> int:
         if extra_args and args:  # only the commands that print listings have subcommands

@@ -43,7 +43,11 @@ def _format_kinds() -> str:
 
 
 def _make_any_kind_getter(context: Context, flags: Flags) -> ObjectGetter:
-    """Return a function that inspects a name, trying each kind of object in turn."""
+    """Return a function that inspects a name, trying each kind of object in turn.
+
+    The order is that of KINDS. The function raises SampanError if no kind has the name, and
+    propagates other engine errors.
+    """
     getters = [(kind, _make_getter(context, kind, flags)) for kind in KINDS]
 
     def get(name: str) -> Any:
@@ -96,7 +100,11 @@ def _render_all(objects: Sequence[Any], text: str) -> tuple[str, str]:
 def print_objects(
     context: Context, format_text: str, get: ObjectGetter, names: Sequence[str]
 ) -> int:
-    """Print the objects that `get` finds for the names, then the failures; return 1 if any."""
+    """Print the objects that `get` finds for the names, then the failures; return 1 if any.
+
+    The default is an indented JSON array, "json" a compact one, and anything else a template, which
+    is parsed before any request. A template error replaces the other failures.
+    """
     if format_text not in {"", "json"}:
         # Reject an invalid template before any request is sent.
         _render_all((), format_text)
@@ -121,7 +129,11 @@ def print_objects_or_pretty(
     names: Sequence[str],
     describe: Callable[[Any], str],
 ) -> int:
-    """Print the objects like `print_objects`, or with `--pretty` by using `describe`."""
+    """Print the objects like `print_objects`, or with `--pretty` by using `describe`.
+
+    With `--pretty`, the first failure is raised before anything is printed, and `--format` raises
+    Exit.
+    """
     if not flags.get_bool("pretty"):
         return print_objects(context, flags.get_text("format"), get, names)
     if flags.get_text("format"):
@@ -131,6 +143,7 @@ def print_objects_or_pretty(
 
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    """Print the named objects of --type, or of any kind; return 1 if any lookup fails."""
     kind = flags.get_text("type")
     if flags.is_set("type") and not kind:
         raise Exit(1, f"type is empty: {_format_kinds()}")

@@ -34,6 +34,7 @@ _EXCLUDED_RUN_FLAGS = {"cidfile", "name", "platform", "rm", "use-api-socket"}
 
 
 def _parse_timeout_ns(text: str) -> int:
+    """Parse a duration such as `30s` or `2 hours`. Raises ValueError."""
     try:
         return parse_duration_ns(normalize_duration(text))
     except ValueError:
@@ -41,7 +42,11 @@ def _parse_timeout_ns(text: str) -> int:
 
 
 def run_create(context: Context, flags: Flags, args: list[str]) -> None:
-    """Create a job and print its name. The image is pulled according to `--pull`."""
+    """Create a job and print its name. The image is pulled according to `--pull`.
+
+    --timeout is rounded up to seconds, and labels are checked for warnings. Raises Exit for
+    schedule options without --schedule.
+    """
     body: dict[str, Any] = make_create_body(context, flags, args[1:])
     schedule = jobs.JobSchedule(flags.get_text("schedule"), *map(flags.get_text, _SCHEDULE_FLAGS))
     if not schedule.cron and schedule != jobs.JobSchedule():
@@ -83,11 +88,13 @@ def _format_next_run(job: jobs.JobInfo) -> str:
 
 
 def _format_trigger(job: jobs.JobInfo) -> str:
+    """Return the job's cron expression and time zone, or the manual trigger's name."""
     schedule = job.spec and job.spec.trigger and job.spec.trigger.schedule
     return f"{schedule.cron} {schedule.timezone}".strip() if schedule else jobs.MANUAL
 
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the jobs that match --label; --quiet prints only their names."""
     columns: dict[str, Any] = {
         "Name": ("NAME", lambda job: job.name),
         "Trigger": ("TRIGGER", _format_trigger),
@@ -108,6 +115,7 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
+    """List one page of a job's runs; tell on stderr how to get older ones, or of a stale cursor."""
     columns: dict[str, Any] = {
         "Iteration": ("ITERATION", lambda run: run.iteration),
         "State": ("STATE", lambda run: run.state),
@@ -133,7 +141,10 @@ def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def _make_document(value: Any) -> Any:
-    """Convert a message to JSON data whose names are spelled as in Go: `JobID`."""
+    """Convert a message to JSON data whose names are spelled as in Go: `JobID`.
+
+    Bytes are decoded as JSON.
+    """
     if not isinstance(value, Message):
         return decode(value) if isinstance(value, bytes) else value
     return {
@@ -143,10 +154,12 @@ def _make_document(value: Any) -> Any:
 
 
 def _get_run(context: Context, method: str, choice: RunSelector) -> JobRun:
+    """Call a jobs method and return the run in its reply, or an empty JobRun."""
     return call_jobs(context.client, method, choice, RunReply).run or JobRun()
 
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    """Print a job, or with --run one of its runs, as JSON; return 1 if it is not found."""
     def get(name: str) -> object:
         if flags.is_set("run"):
             return _get_run(context, "InspectRun", RunSelector(name, flags.get_text("run")))
@@ -189,6 +202,7 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def run_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Remove idle jobs without a schedule, prompting unless --force, and print their IDs."""
     warning = "WARNING! This will remove all idle jobs that have no schedule."
     if flags.get_bool("force") or context.confirm(warning):
         request = jobs.JobPrune(flags.get_list("label"))

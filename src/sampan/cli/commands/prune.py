@@ -48,6 +48,7 @@ def _read_filters(context: Context, flags: Flags) -> Filters:
 
 
 def _format_section(title: str, lines: list[str]) -> str:
+    """Return the title, the lines and a blank line; "" if there are no lines."""
     return f"{title}:\n" + "".join(line + "\n" for line in lines) + "\n" if lines else ""
 
 
@@ -67,6 +68,10 @@ def _prune_kind(context: Context, kind: str, query: Query) -> tuple[int, str]:
 
 
 def _make_query(kind: str, flags: Flags, filters: Filters) -> Query:
+    """Return the query of a prune request for one kind.
+
+    For images, `dangling` follows --all. The build cache also gets `all` and the space limits.
+    """
     if kind == "images":
         return encode_filters(
             {**filters, "dangling": ["false" if flags.get_bool("all") else "true"]}
@@ -95,7 +100,11 @@ def _check_dangling_filter(flags: Flags, filters: Filters) -> None:
 def _run_prune(
     context: Context, flags: Flags, kinds: list[str], filters: Filters, warning: str
 ) -> None:
-    """Prune these object types, prompting unless --force is set. --dry-run only lists them."""
+    """Prune these object types, prompting unless --force is set. --dry-run only lists them.
+
+    Prints what was removed and, unless only networks are pruned, the reclaimed space. Raises Exit
+    if a `dangling` filter contradicts --all.
+    """
     if "images" in kinds:
         _check_dangling_filter(flags, filters)
     if flags.get_bool("dry-run"):
@@ -110,7 +119,10 @@ def _run_prune(
 
 
 def _print_dry_run(context: Context, flags: Flags, kinds: list[str], filters: Filters) -> None:
-    """Print what pruning would remove. Raises Exit if the engine does not support dry runs."""
+    """Print what pruning would remove. Raises Exit if the engine does not support dry runs.
+
+    Build cache records are not listed: one line says that all or unused cache would be removed.
+    """
     previewable = [kind for kind in kinds if kind != "build"]
     all_images = "1" if flags.get_bool("all") and "images" in kinds else "0"
     query = [*(("type", kind) for kind in previewable), ("all-images", all_images)]
@@ -124,19 +136,26 @@ def _print_dry_run(context: Context, flags: Flags, kinds: list[str], filters: Fi
 
 
 def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Remove stopped containers after confirmation; `pruneFilters` also applies."""
     _run_prune(context, flags, ["containers"], _read_filters(context, flags), CONTAINERS_WARNING)
 
 
 def run_image_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Remove dangling images, or with --all all unused ones; `pruneFilters` also applies."""
     warning = IMAGES_WARNING if flags.get_bool("all") else DANGLING_WARNING
     _run_prune(context, flags, ["images"], _read_filters(context, flags), warning)
 
 
 def run_network_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Remove unused custom networks after confirmation; `pruneFilters` also applies."""
     _run_prune(context, flags, ["networks"], _read_filters(context, flags), NETWORKS_WARNING)
 
 
 def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Remove unused anonymous volumes, or with --all named ones too, after confirmation.
+
+    `pruneFilters` also applies. Raises Exit if --all is combined with an `all` filter.
+    """
     filters = _read_filters(context, flags)
     if flags.get_bool("all"):
         if "all" in filters:
@@ -147,6 +166,10 @@ def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> N
 
 
 def run_builder_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Remove build cache after confirmation, ignoring `pruneFilters`.
+
+    Raises NotFound for an unknown builder.
+    """
     check_builder(context, flags)
     warning = ALL_CACHE_WARNING if flags.get_bool("all") else CACHE_WARNING
     _run_prune(context, flags, ["build"], flags.get_filters(), warning)
@@ -172,6 +195,11 @@ def _format_system_warning(flags: Flags, filters: Filters) -> str:
 
 
 def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Prune containers, networks, images and build cache after one confirmation.
+
+    --volumes adds anonymous volumes, and raises Exit with an `until` filter. `pruneFilters` also
+    applies.
+    """
     filters = _read_filters(context, flags)
     if flags.get_bool("volumes") and "until" in filters:
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')

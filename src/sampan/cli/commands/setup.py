@@ -60,7 +60,7 @@ def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 
 def _print_findings(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
-    """Print the findings, and return whether an engine would run."""
+    """Print the findings, with advice for the default table; return whether an engine runs."""
 
     format_text = flags.get_text("format")
     context.out(Listing("setup.finding", COLUMNS, DEFAULT_COLUMNS).render(findings, format_text))
@@ -168,7 +168,8 @@ def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus)
 def _install_packages(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
     """Install the missing packages if the user agrees, and return whether any was installed.
 
-    Raises Exit unless run as root, or if the package manager fails.
+    --all includes optional packages. If there is something to install, raises Exit unless run as
+    root, or if the package manager fails.
     """
 
     statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.get_bool("all") else [])]
@@ -201,7 +202,10 @@ def _require_root(flag: str) -> None:
 
 
 def _run_package_manager(command: list[str]) -> None:
-    """Run the package manager's command on the user's terminal. Raises Exit if it fails."""
+    """Run the package manager's command on the user's terminal. Raises Exit if it fails.
+
+    `apt-get` is preceded by `apt-get update`. All output goes to stderr.
+    """
 
     steps = [["apt-get", "update"], command] if command[0] == "apt-get" else [command]
     for step in steps:
@@ -214,7 +218,8 @@ def _run_package_manager(command: list[str]) -> None:
 def _install_service(context: Context, *, yes: bool) -> int:
     """Create the socket group, write the service files, and offer to enable the service.
 
-    `yes` skips the prompt. Raises Exit unless run as root.
+    `yes` skips the prompt. If the init system is not running, only prints the commands. Returns 0.
+    Raises Exit unless run as root.
     """
 
     init, is_init_running = service.detect_init()
@@ -239,7 +244,11 @@ def _install_service(context: Context, *, yes: bool) -> int:
 
 
 def _enable_service(context: Context, init: InitSystem, *, yes: bool) -> bool:
-    """Enable and start the written service if the user agrees; return whether that was done."""
+    """Enable and start the written service if the user agrees; return whether that was done.
+
+    The init system is reloaded first in any case. If the user declines, prints how to enable it
+    later.
+    """
 
     if init.reload_command:
         service.run_command(init.reload_command)

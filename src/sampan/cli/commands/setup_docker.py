@@ -53,7 +53,10 @@ class CopyProgress:
         self._is_bar_open = False
 
     def begin(self, label: str, total: int) -> Callable[[int], None]:
-        """Start the progress of copying `total` bytes; return a function that adds bytes."""
+        """Start the progress of copying `total` bytes; return a function that adds bytes.
+
+        Without a terminal, only the label is printed. A bar is redrawn at most ten times a second.
+        """
         self.print_line(label) if not self._is_terminal else self.end()
         done_bytes = 0
         drawn_s = 0.0
@@ -263,7 +266,11 @@ def _format_switch_question(inventory: Inventory) -> str:
 def format_migration_plan(
     pending: Inventory, settings: PlannedDaemonConfig, free_bytes: int
 ) -> str:
-    """Return the migration plan as a table, with sizes, skip reasons and a time estimate."""
+    """Return the migration plan as a table, with sizes, skip reasons and a time estimate.
+
+    Predefined networks are omitted. The total excludes skipped objects, and is flagged if it
+    exceeds `free_bytes`.
+    """
 
     rows = [
         ("image", format_image_name(image), format_size(image.size), "") for image in pending.images

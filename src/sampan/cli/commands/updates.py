@@ -16,6 +16,7 @@ _COLUMNS: Columns = {
 
 
 def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the containers with automatic updates. Raises EngineTooOld if unsupported."""
     context.client.require(AUTO_UPDATES, "updates")
     listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
     format_text = "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
@@ -23,7 +24,10 @@ def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    """Enable the update webhook and print its address and secret, or remove it with --remove."""
+    """Enable the update webhook and print its address and secret, or remove it with --remove.
+
+    Raises Exit if --listen and --remove are combined.
+    """
     if flags.get_bool("remove") and flags.is_set("listen"):
         raise Exit(1, "conflicting options: --listen and --remove")
     context.client.require(AUTO_UPDATES, "updates hook")
@@ -36,6 +40,7 @@ def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_rollback(context: Context, flags: Flags, names: list[str]) -> None:
+    """Undo a container's last update, with --with-data also its data, and print the result."""
     context.client.require(DATA_ROLLBACK, "updates rollback")
     query = [("container", names[0]), ("with-data", str(int(flags.get_bool("with-data"))))]
     image = context.client.post("/sampan/updates/rollback", query)["Image"]

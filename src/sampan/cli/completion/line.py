@@ -3,7 +3,7 @@
 `sampan __complete WORDS..` prints the candidates for the shells:
 
     <word>[TAB<description>]      one line for each candidate
-    :none | :nospace | :files | :directories
+    :none | :nospace | :files | :folders
 
 The last line is a directive to the shell: offer nothing else, also omit the trailing space, offer
 file names, or offer directory names.
@@ -32,7 +32,10 @@ from sampan.lib.text.flags import Flag, FlagError, parse
 
 
 def _complete_subcommands(group: str = "") -> Completion:
-    """Return the subcommands of `group`, or the top-level commands, as completions."""
+    """Return the subcommands of `group`, or the top-level commands, as completions.
+
+    Groups are included; aliases and names that start with `_` are not.
+    """
     summaries = list_summaries() | GROUPS
     subcommands = [
         (*words.rpartition(" "), text) for words, text in summaries.items() if words[0] != "_"

@@ -36,6 +36,7 @@ def _query_repository(context: Context, kind: str) -> Any:
 
 
 def _list_backups(context: Context) -> Candidates:
+    """Return "latest" and each backup's ID with its date; nothing if there are no backups."""
     report = _query_repository(context, "list")
     rows = report["Backups"] if report else []
     backups = [(row["ID"], format_date(parse_seconds(row["Created"]))) for row in rows]
@@ -43,6 +44,7 @@ def _list_backups(context: Context) -> Candidates:
 
 
 def _list_dumps(context: Context) -> Candidates:
+    """Return the names of the database dumps in the latest backup."""
     names = [row["Name"] for row in _query_repository(context, "files") or ()]
     return [
         (name.removeprefix(_DUMP_PREFIX), "") for name in names if name.startswith(_DUMP_PREFIX)
@@ -50,6 +52,7 @@ def _list_dumps(context: Context) -> Candidates:
 
 
 def _list_saved_projects(context: Context) -> Candidates:
+    """Return the names of the Compose projects in the latest backup."""
     names: set[str] = set()
     for row in _query_repository(context, "files") or ():
         names.update(row.get("Projects", ()))
@@ -57,6 +60,7 @@ def _list_saved_projects(context: Context) -> Candidates:
 
 
 def _list_projects(context: Context) -> Candidates:
+    """Return the Compose projects that have containers, in any state."""
     containers = context.client.get("/containers/json", [("all", "1")])
     names = {(container.get("Labels") or {}).get(_PROJECT_LABEL) for container in containers}
     return [(name, "project") for name in names if name]

@@ -14,6 +14,7 @@ STOPPED_STATES = ("created", "exited", "dead")
 
 
 def _list_containers(context: Context, *, states: tuple[str, ...] = ()) -> Candidates:
+    """Return the names of the containers in `states`, by default all, with image and status."""
     containers = context.client.get("/containers/json", [("all", "1")])
     return [
         (row["Names"][0].lstrip("/"), f"{row['Image']}, {row['Status']}")
@@ -30,6 +31,7 @@ def _list_contexts(context: Context) -> Candidates:
 
 
 def _list_images(context: Context) -> Candidates:
+    """Return every image tag; one that ends in `:latest` is also offered without that."""
     names: list[str] = []
     for row in context.client.get("/images/json"):
         for tag in row.get("RepoTags") or ():
@@ -107,7 +109,11 @@ SOURCES: dict[str, Callable[[Context], Candidates]] = {
 
 
 def list_candidates(context: Context, kind: str) -> Iterator[tuple[str, str]]:
-    """Yield word and description for each alternative of `kind`, keeping a trailing `:` or `=`."""
+    """Yield word and description for each alternative of `kind`, keeping a trailing `:` or `=`.
+
+    A kind that starts with `=` lists literal words. Unknown alternatives and failing sources are
+    skipped.
+    """
     if kind.startswith("="):
         yield from ((word, "") for word in kind[1:].split("|"))
         return

@@ -24,7 +24,10 @@ class Completion:
         self.directive = directive
 
     def format_lines(self, current: str) -> list[str]:
-        """Return the sorted candidates that start with `current`, then the directive."""
+        """Return the sorted candidates that start with `current`, then the directive.
+
+        Duplicates are dropped, and a description follows its word after a tab.
+        """
         matching = sorted(
             {(word, text) for word, text in self.candidates if word.startswith(current)}
         )
@@ -49,7 +52,10 @@ def list_flags(flags: Sequence[Flag]) -> Completion:
 def complete_value(
     context: Context, flag: Flag, command_name: str = "", words: Sequence[str] = ()
 ) -> Completion:
-    """Return the completions for a flag's value, which follows `words` in a subcommand."""
+    """Return the completions for a flag's value, which follows `words` in a subcommand.
+
+    After --from, flags that would query the default repository get no candidates.
+    """
     has_from_flag = any(word.partition("=")[0] == "--from" for word in words)
     if has_from_flag and flag.name in DEFAULT_REPOSITORY_FLAGS:
         return Completion()

@@ -47,6 +47,7 @@ def _check_flags(flags: Flags) -> None:
 
 
 def _make_log_config(flags: Flags) -> Document:
+    """Return the LogConfig. Raises InvalidArgument for options with the driver `none`."""
     driver = flags.get_text("log-driver")
     options = flags.get_map("log-opt")
     if driver == "none" and options:
@@ -59,7 +60,10 @@ def _drop_empty(**fields: object) -> Document:
 
 
 def _choose_streams(flags: Flags) -> tuple[bool, bool, bool]:
-    """Return whether stdin, stdout and stderr are attached; -i adds stdin to the default."""
+    """Return whether stdin, stdout and stderr are attached; -i adds stdin to the default.
+
+    --detach attaches nothing. The default is stdout and stderr; --attach replaces it.
+    """
     if flags.get_bool("detach"):
         return False, False, False
     streams = flags.get_list("attach")
@@ -121,10 +125,16 @@ def normalise_capability(name: str) -> str:
 
 
 def _normalise_capabilities(names: list[str]) -> list[str] | None:
+    """Return the normalised names, sorted and without duplicates; None if there are none."""
     return sorted({normalise_capability(name) for name in names}) or None
 
 
 def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Document:
+    """Build the `HostConfig` of a create request; the first network is its `NetworkMode`.
+
+    `Umask` and `Init` are included only if their flags are given. Raises InvalidArgument for
+    invalid values.
+    """
     _, bindings = read_ports(flags.get_list("publish"), flags.get_list("expose"))
     binds, _ = split_volumes(flags.get_list("volume"))
     security, unmasked = read_security_options(flags.get_list("security-opt"))

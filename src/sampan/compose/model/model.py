@@ -148,7 +148,7 @@ class ComposeService(ModelRecord, frozen=True, kw_only=True):
 
     @property
     def replicas(self) -> int:
-        """Return the desired number of containers."""
+        """Return the desired number of containers: `scale`, else `deploy.replicas`, else 1."""
         if self.scale is not None:
             return self.scale
         if self.deploy is not None and self.deploy.replicas is not None:

@@ -51,7 +51,10 @@ _RESOURCES = ("jobs", "networks", "volumes", "secrets", "configs")
 
 
 def render_project(project: Project, *, json: bool = False) -> dict[str, Any]:
-    """Return the project as plain values in the shape of Docker Compose's YAML or JSON."""
+    """Return the project as plain values in the shape of Docker Compose's YAML or JSON.
+
+    Empty sections other than `services` are omitted. JSON has sorted keys and no `models`.
+    """
     rendered = {"name": project.name, "services": _render_value(project.services, json)}
     for kind in _RESOURCES if json else (*_RESOURCES, "models"):
         if getattr(project, kind):
@@ -61,12 +64,16 @@ def render_project(project: Project, *, json: bool = False) -> dict[str, Any]:
 
 
 def render_record(record: ModelRecord) -> dict[str, Any]:
+    """Return the record as plain values in the shape of Docker Compose's JSON."""
     rendered: dict[str, Any] = _render_value(record, True)
     return rendered
 
 
 def _render_value(value: Any, json: bool) -> Any:
-    """Convert a model value to plain data, shaped for JSON if `json`, else for YAML."""
+    """Convert a model value to plain data, shaped for JSON if `json`, else for YAML.
+
+    Mappings are sorted by key.
+    """
     if value is None or isinstance(value, str | bool):
         return value
     if isinstance(value, Bytes):
@@ -95,14 +102,17 @@ def _parse_number(text: str) -> int | float:
 
 @cache
 def _list_defaults(kind: type[ModelRecord]) -> tuple[tuple[str, Any], ...]:
-    """Return the record's own fields with their default values."""
+    """Return the record's fields with their default values, except `extensions`."""
     return tuple(
         (name, default) for name, default in list_field_defaults(kind) if name != "extensions"
     )
 
 
 def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
-    """Convert a record's shown fields to a dict, shaped for JSON or else for YAML."""
+    """Convert a record's shown fields to a dict, shaped for JSON or else for YAML.
+
+    A service's `name` is omitted. YAML also includes the record's `x-` keys.
+    """
     kind = type(record)
     rendered: dict[str, Any] = {}
     for name, default in _list_defaults(kind):  # type: ignore[arg-type]  # mypy: the instances' __hash__
@@ -121,7 +131,11 @@ def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
 
 
 def _is_rendered(kind: type[ModelRecord], name: str, value: Any, default: Any, json: bool) -> bool:
-    """Return whether a record's field belongs in the rendered JSON or YAML."""
+    """Return whether a record's field belongs in the rendered JSON or YAML.
+
+    Zero values are omitted, except in the always-rendered fields, in fields that default to None,
+    and for nested records in JSON.
+    """
     if (kind, name) in _ALWAYS_RENDERED or (json and (kind, name) in _ALWAYS_RENDERED_IN_JSON):
         return True
     if default is None:
@@ -144,7 +158,7 @@ def _render_env_file(record: Any, json: bool) -> Any:
 
 
 def _render_ssh(record: Any, json: bool) -> Any:
-    """Render a build's ssh key as its id, followed by its path if it has one."""
+    """Render a build's SSH key as `id`, or with a path as `id=path` (JSON) or `id: path`."""
     if not record.path:
         return record.id
     return f"{record.id}={record.path}" if json else f"{record.id}: {record.path}"

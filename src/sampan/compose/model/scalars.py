@@ -29,6 +29,10 @@ class Bytes(int):
 
     @classmethod
     def parse(cls, value: object) -> "Bytes":
+        """Parse a whole number of bytes, which may be negative, or a size with a unit.
+
+        Raises InvalidArgument for anything else.
+        """
         if isinstance(value, float) and not value.is_integer():
             raise InvalidArgument(f"invalid size: '{value}'")
         if isinstance(value, int | float):
@@ -47,6 +51,7 @@ class Duration(int):
 
     @classmethod
     def parse(cls, value: object) -> "Duration":
+        """Parse a duration; only "0" needs no unit. Raises BadDuration."""
         text = str(value)
         if text == "0":
             return cls(0)
@@ -67,6 +72,7 @@ class FileMode(int):
 
     @classmethod
     def parse(cls, value: object) -> "FileMode":
+        """Parse octal text, or take an int unchanged. Raises InvalidArgument."""
         if isinstance(value, int):
             return cls(value)
         try:

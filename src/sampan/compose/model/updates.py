@@ -46,7 +46,11 @@ def read_update_settings(project: Project, service: ComposeService) -> dict[str,
 
 
 def is_updated_by_engine(project: Project, service: ComposeService, *, by_default: bool) -> bool:
-    """Return whether the engine updates the service, with a readiness check and rollback."""
+    """Return whether the engine updates the service, with a readiness check and rollback.
+
+    That is so if the service has any update setting or `by_default` is set, unless its order is
+    `recreate`.
+    """
     settings = read_update_settings(project, service)
     return settings.get(ORDER) != RECREATE and (by_default or bool(settings))
 
@@ -70,12 +74,16 @@ def shares_volumes(project: Project, service: ComposeService) -> bool:
 
 
 def make_update_labels(project: Project, service: ComposeService) -> dict[str, str]:
+    """Return the service's update settings as labels, omitting `order: recreate`."""
     settings = read_update_settings(project, service)
     return {UPDATE_SETTING + key: text for key, text in settings.items() if text != RECREATE}
 
 
 def _read_label_settings(service: ComposeService) -> dict[str, str]:
-    """Return the settings in the labels of a service that asks for rolling updates by label."""
+    """Return the settings in the labels of a service that asks for rolling updates by label.
+
+    Invalid values are ignored.
+    """
     labels = read_labels(service.labels)
     if labels.get(UPDATE_SETTING + ORDER) != ROLLING:
         return {}
@@ -86,7 +94,11 @@ def _read_label_settings(service: ComposeService) -> dict[str, str]:
 
 
 def _read_extension_settings(extensions: Mapping[str, Any]) -> dict[str, str]:
-    """Return the update settings in one `x-sampan` block, with `atomic` expanded."""
+    """Return the update settings in one `x-sampan` block, with `atomic` expanded.
+
+    A scalar `update` is the order. Flat `update.KEY` entries and a `share-volumes` next to `update`
+    override nested keys. Values are lowercased, not validated.
+    """
     extension = read_sampan_extension(extensions)
     update = extension.get("update", {})
     values = dict(update) if isinstance(update, Mapping) else {ORDER: update}

@@ -19,7 +19,11 @@ class BadVolume(InvalidArgument):
 
 
 def parse_volume(spec: str) -> dict[str, Any]:
-    """Return a short volume entry in long syntax. Raises BadVolume."""
+    """Return a short volume entry in long syntax. Raises BadVolume.
+
+    A bind mount gets `create_host_path`. A spec of one or two characters is always the target of an
+    anonymous volume.
+    """
     if not spec:
         raise BadVolume("", "invalid empty volume spec")
     if len(spec) <= 2:

@@ -92,7 +92,11 @@ class Convergence:
         self._fetched: dict[str, ObservedImage] = {}
 
     def _observe(self) -> ObservedProject:
-        """Reject unsupported services, then fetch the project's state from the engine."""
+        """Reject unsupported services, then fetch the project's state from the engine.
+
+        Also raises for invalid update settings, and for access labels that the engine does not
+        support.
+        """
         for service in self._project.services.values():
             check_supported(service)
             read_update_settings(self._project, service)
@@ -176,7 +180,12 @@ class Convergence:
         }
 
     def _plan_for_engine(self, project: Project, observed: ObservedProject) -> ProjectPlan:
-        """Plan a deploy with update settings, for the engine if it can perform all steps."""
+        """Plan a deploy with update settings, for the engine if it can perform all steps.
+
+        The plan is marked `is_run_by_engine` only if it updates a container, or creates one while
+        the client is not attached. If a step needs the client, the result is an ordinary plan with
+        a warning.
+        """
         options = self._options.plan
         plan = plan_up(project, observed, replace(options, units=True))
         kinds = {ActionKind.REPLACE}
@@ -231,7 +240,10 @@ class Convergence:
         return list(filter(None, warnings))
 
     def _fetch_images(self, actions: Sequence[PlanAction]) -> None:
-        """Pull images in parallel, then build those that need a build or failed to pull."""
+        """Pull images in parallel, then build those that need a build or failed to pull.
+
+        Raises SampanError if a build or a non-optional pull fails.
+        """
         pulls = [action for action in actions if action.kind is ActionKind.PULL]
         failed: set[str] = set()
 
@@ -255,7 +267,10 @@ class Convergence:
 
 
 def _explain_client_step(action: PlanAction) -> str:
-    """Return why only the client can perform an action, or ""."""
+    """Return why only the client can perform an action, or "".
+
+    Only the client can recreate a network or volume, or change a container's name.
+    """
     if action.subject is not Subject.CONTAINER and action.kind is ActionKind.RECREATE:
         return f"{action.subject} {action.name} is replaced"
     if action.container and action.container.name != action.name:

@@ -45,7 +45,11 @@ def list_image_tag_warnings(
 def _map_to_previous_ids(
     ids: Mapping[str, Sequence[str]], container: ObservedContainer
 ) -> dict[str, list[str]]:
-    """Return the services' container ids as they were before this container was restored."""
+    """Return the services' container ids as they were before this container was restored.
+
+    The mapping comes from the container's PREVIOUS_IDS label. Ids that it does not list, or all ids
+    if it is malformed, are unchanged.
+    """
     previous = None
     with suppress(NotJson):
         previous = decode(container.labels.get(PREVIOUS_IDS, "{}"))
@@ -92,7 +96,11 @@ class ContainerComparison:
         self.replaced: set[str] = set()
 
     def find_recreate_reason(self, service: ComposeService, container: ObservedContainer) -> str:
-        """Return why the container must be replaced, or "" if nothing has changed."""
+        """Return why the container must be replaced, or "" if nothing has changed.
+
+        Returns the first difference in: shared namespaces, configuration, image, networks, volumes,
+        mounted images, uploaded files, secrets and configs.
+        """
         return (
             self._compare_shared(service)
             or self._compare_configuration(service, container)
@@ -106,7 +114,10 @@ class ContainerComparison:
         )
 
     def _compare_shared(self, service: ComposeService) -> str:
-        """Return a reason to recreate if the service shares with a replaced one, else ""."""
+        """Return a reason to recreate if the service shares with a replaced one, else "".
+
+        A service that is in `links` does not count.
+        """
         linked = {link.partition(":")[0] for link in service.links}
         for other in list_references(service):
             if other in self.replaced and other not in linked:
@@ -114,7 +125,11 @@ class ContainerComparison:
         return ""
 
     def _compare_configuration(self, service: ComposeService, container: ObservedContainer) -> str:
-        """Return a reason to recreate if the configuration's hash differs, else ""."""
+        """Return a reason to recreate if the configuration's hash differs, else "".
+
+        References to other services are hashed as container ids, current or from before a restore.
+        A referenced service without containers is also a reason.
+        """
         modes = (service.network_mode, service.ipc, service.pid)
         if service.volumes_from or any(mode.startswith(SERVICE_MODE) for mode in modes):
             ids_by_service = {
@@ -134,7 +149,10 @@ class ContainerComparison:
         return "its configuration changed"
 
     def _compare_image(self, service: ComposeService, container: ObservedContainer) -> str:
-        """Return a reason to recreate if the service's image has changed, else ""."""
+        """Return a reason to recreate if the service's image has changed, else "".
+
+        A missing image is no change.
+        """
         image = self._observed.images.get(get_service_image_name(self._project, service))
         if image is None or image.id == container.image_label:
             return ""
@@ -150,7 +168,10 @@ class ContainerComparison:
         return ""
 
     def _compare_sent_files(self, service: ComposeService, container: ObservedContainer) -> str:
-        """Return a reason to recreate if the files uploaded by the client differ, else ""."""
+        """Return a reason to recreate if the files uploaded by the client differ, else "".
+
+        Returns "" if the engine did not report which files it has.
+        """
         if not self._observed.knows_files:
             return ""
         if make_uploads_label(self._project, service) == container.labels.get(SENT_FILES, ""):
@@ -182,7 +203,11 @@ class ContainerComparison:
         return ""
 
     def _compare_networks(self, service: ComposeService, container: ObservedContainer) -> str:
-        """Return a reason to recreate if a network is new or isn't joined, else ""."""
+        """Return a reason to recreate if a network is new or isn't joined, else "".
+
+        Only running containers are checked for membership. A service with `network_mode` is
+        skipped.
+        """
         if service.network_mode:
             return ""
         for key in service.networks:
@@ -196,7 +221,7 @@ class ContainerComparison:
         return ""
 
     def _compare_volumes(self, service: ComposeService, container: ObservedContainer) -> str:
-        """Return a reason to recreate if a volume is new or isn't mounted, else ""."""
+        """Return a reason to recreate if a named volume is new or isn't mounted, else ""."""
         for volume in service.volumes:
             if volume.type != VOLUME or not volume.source:
                 continue

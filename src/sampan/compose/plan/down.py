@@ -61,7 +61,11 @@ class RemovalCandidates(LightRecord, frozen=True, kw_only=True):
 def find_removal_candidates(
     api: EngineApi, name: str, project: Project | None, options: DownOptions
 ) -> RemovalCandidates:
-    """Ask the engine for the project's containers, and for what the selected services use."""
+    """Ask the engine for the project's containers, and for what the selected services use.
+
+    Containers are not filtered by the selection; one-off ones, except hooks, need `remove_orphans`.
+    Images are listed only with `options.images`, and only if they exist.
+    """
     label = [f"{PROJECT}={name}"]
     networks = [read_network(network) for network in api.list_networks(label)]
     volumes = [read_volume(volume) for volume in api.list_volumes(label)]
@@ -112,7 +116,12 @@ def _select_from_labels(
 def list_removable_images(
     project: Project, built: Sequence[Json], options: DownOptions
 ) -> list[str]:
-    """Return the images that services name or had built; `built` have the project's label."""
+    """Return the sorted, tagged names of the images that `down --rmi` removes.
+
+    These are the enabled services' images; with "local", only of services without `image`. `built`
+    are the images with the project's label: those of enabled services are added, those of undefined
+    services with `remove_orphans`, and those of uploaded files if no services are named.
+    """
     enabled = project.list_enabled()
     images = [
         get_service_image_name(project, service)
@@ -139,7 +148,11 @@ def _add_default_tag(name: str) -> str:
 def plan_down(
     project: Project | None, candidates: RemovalCandidates, options: DownOptions
 ) -> ProjectPlan:
-    """Plan the removals, skipping inactive profiles unless `project` is None. Pure."""
+    """Plan the removals, skipping inactive profiles unless `project` is None. Pure.
+
+    Containers come first. Volumes need `options.volumes`. Without `remove_orphans`, orphans are
+    only listed in the plan.
+    """
     selected = [
         item for item in candidates.containers if is_selected(project, item.service, options)
     ]
@@ -206,6 +219,7 @@ class DownExecutor(LightRecord, frozen=True):
         )
 
     def _remove_container(self, container: ObservedContainer) -> None:
+        """Stop and remove a container; with `volumes`, also a non-orphan's anonymous volumes."""
         self.verbs.stop(container)
         # As in Docker Compose, the anonymous volumes of an orphan are kept.
         is_orphan = not is_selected(self.verbs.project, container.service, self.options)

@@ -13,7 +13,11 @@ from sampan.compose.plan.observe import ObservedContainer
 
 
 def read_project_from_labels(name: str, containers: Iterable[ObservedContainer]) -> Project:
-    """Return a project whose services have only their images and dependencies."""
+    """Return a project whose services have only their images and dependencies.
+
+    A dependency is required only if it has a container. The working directory is that of the last
+    container.
+    """
     containers = tuple(containers)
     service_names = {container.service for container in containers}
     services: dict[str, ComposeService] = {}

@@ -40,7 +40,8 @@ def plan_images(
 ) -> list[PlanAction]:
     """Return the pulls and builds that the services need.
 
-    Raises InvalidArgument for an unknown pull policy.
+    Raises InvalidArgument for an unknown pull policy. Missing mounted and hook images are pulled
+    too. A service with zero replicas is skipped unless it is buildable.
     """
     actions: dict[str, PlanAction] = {}
     services = project.services.values()
@@ -90,7 +91,10 @@ def _plan_service_image(
     images: Mapping[str, ObservedImage],
     options: ImagePlanOptions,
 ) -> list[PlanAction]:
-    """Plan the pull, the build, both or neither that a service's image needs."""
+    """Plan the pull, the build, both or neither that a service's image needs.
+
+    If both are planned, both are optional: the build is the fallback for a failed pull.
+    """
     reference = get_service_image_name(project, service)
     local_image = images.get(reference)
     buildable = service.build is not None and not options.no_build
@@ -135,7 +139,11 @@ def _make_action(
 def _explain_pull(
     service: ComposeService, policy: str, local_image: ObservedImage | None, now_s: float
 ) -> str:
-    """Return why the service's image must be pulled, or "" if it needn't."""
+    """Return why the service's image must be pulled, or "" if it needn't.
+
+    The reasons are the policy `always`, a missing image (unless the policy is `never` or `build`)
+    and an expired refresh period.
+    """
     if policy == ALWAYS:
         return "the pull policy is always"
     if policy in {NEVER, BUILD}:

@@ -130,7 +130,7 @@ def read_container(summary: Json) -> ObservedContainer:
 def list_containers(
     api: EngineApi, project: str, *, oneoff: bool = False, all_states: bool = True
 ) -> tuple[ObservedContainer, ...]:
-    """Return the project's containers, sorted; one-off ones only with `oneoff`."""
+    """Return the project's containers by service and number; one-off ones only with `oneoff`."""
     label_filters = [f"{names.PROJECT}={project}"]
     if not oneoff:
         label_filters.append(f"{names.ONEOFF}=False")

@@ -18,7 +18,10 @@ class DependencyCycle(InvalidArgument):
 
 
 def list_references(service: ComposeService) -> list[str]:
-    """Return the services whose containers must exist before this one can be created."""
+    """Return the services whose containers must exist before this one can be created.
+
+    These are named in `network_mode`, `ipc`, `pid`, `links` and `volumes_from`.
+    """
     references = [
         mode.removeprefix(SERVICE_MODE)
         for mode in (service.network_mode, service.ipc, service.pid)
@@ -39,7 +42,10 @@ def list_dependencies(service: ComposeService) -> list[str]:
 
 
 def order_services(services: Mapping[str, ComposeService]) -> list[str]:
-    """Return the services' names, dependencies first. Raises DependencyCycle."""
+    """Return the services' names, dependencies first. Raises DependencyCycle.
+
+    Dependencies that are not in `services` are ignored.
+    """
     ordered: list[str] = []
     path: list[str] = []
 

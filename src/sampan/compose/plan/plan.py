@@ -108,7 +108,10 @@ def plan_starts(project: Project, stopped: Sequence[ObservedContainer]) -> Proje
 
 
 def _order_name_reuse(actions: list[PlanAction]) -> list[PlanAction]:
-    """Order each creation after the action that frees the container's name."""
+    """Order each creation after the action that frees the container's name.
+
+    Only `after` changes, not the list's order. A dependency that would form a cycle is skipped.
+    """
     holders = {
         action.container.name: action
         for action in actions
@@ -292,7 +295,12 @@ class _PlanBuilder:
     def _should_roll(
         self, service: ComposeService, container: ObservedContainer, name: str
     ) -> bool:
-        """Return whether to use a rolling update; warn if one is requested but impossible."""
+        """Return whether to use a rolling update; warn if one is requested but impossible.
+
+        Only a running container is rolled, and only if the plan starts containers. The obstacles
+        are a new name, a replaced network or volume, replicas that write to one volume without
+        `share-volumes`, and namespaces or volumes shared between services.
+        """
         is_requested = is_updated_by_engine(
             self._project, service, by_default=self._options.rolling
         )
@@ -476,6 +484,7 @@ class _PlanBuilder:
 
 
 def _needs_start(action: PlanAction) -> bool:
+    """Return whether the action leaves a container that is new, stopped or not running."""
     if action.subject is not Subject.CONTAINER:
         return False
     if action.kind is ActionKind.KEEP:

@@ -16,7 +16,8 @@ def add_update_preview(
 ) -> ProjectPlan:
     """Return the plan with preview lines and warnings about downtime, volumes and bind mounts.
 
-    Sends the engine one preview request for each rolling update in the plan.
+    Sends the engine one preview request for each service with a rolling update. An update without
+    downtime adds no lines.
     """
     lines: list[str] = []
     warnings: list[str] = []

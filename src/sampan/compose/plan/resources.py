@@ -65,7 +65,10 @@ def _plan_resource(
     existing: ObservedNetwork | ObservedVolume | None,
     config_hash: str,
 ) -> list[PlanAction]:
-    """Plan to create a network or volume, or to recreate it if its config hash differs."""
+    """Plan to create a network or volume, or to recreate it if its config hash differs.
+
+    An existing one without a hash label is kept.
+    """
     if existing is None:
         kind = ActionKind.CREATE
         reason = "it doesn't exist"

@@ -9,7 +9,10 @@ from sampan.lib.records import replace
 
 
 def list_restart_warnings(project: Project, untouched: Collection[str]) -> list[str]:
-    """Return a warning for each long-running dependency that is missing a restart policy."""
+    """Return a warning for each long-running dependency that is missing a restart policy.
+
+    Only dependents that have a restart policy and are not `untouched` count.
+    """
     full_project = replace(project, services=project.get_all_services())
     warnings = []
     for name, dependency in project.services.items():

@@ -10,7 +10,10 @@ _WILDCARD_ADDRESSES = frozenset(("", "0.0.0.0", "::"))
 
 
 def list_weakened_labels(current: Mapping[str, str], previous: Mapping[str, str]) -> list[str]:
-    """Describe the access that the previous labels allow and the current labels deny."""
+    """Describe the access that the previous labels allow and the current labels deny.
+
+    Checks the site's password, restored logins and the socket access level.
+    """
     current = read_labels(current)
     previous = read_labels(previous)
     warnings = []
@@ -43,6 +46,7 @@ def _rank_socket(labels: Mapping[str, str]) -> int:
 
 
 def _list_open_ports(bindings: Bindings) -> set[str]:
+    """Return the container ports that are published on all host addresses."""
     return {
         port
         for port, published in bindings.items()

@@ -54,7 +54,11 @@ def _list_dependency_closure(services: Mapping[str, ComposeService], name: str) 
 
 
 def _list_data_sources(service: ComposeService, mounted: Mapping[str, Collection[str]]) -> set[str]:
-    """Return the volumes and the writable bind mounts of a service."""
+    """Return the volumes and the writable bind mounts of a service.
+
+    Read-only mounts and `.sock` paths in its definition are skipped; all of its volumes in
+    `mounted` are included. An anonymous volume is named `SERVICE:TARGET`.
+    """
     sources = {
         mount.source or f"{service.name}:{mount.target}"
         for mount in service.volumes
@@ -65,7 +69,10 @@ def _list_data_sources(service: ComposeService, mounted: Mapping[str, Collection
 
 
 def _may_use(service: ComposeService, other: ComposeService) -> bool:
-    """Return whether a service names the other as a host, or is the only public one of the two."""
+    """Return whether a service names the other as a host, or is the only public one of the two.
+
+    Its environment values and command are searched for the other's service or container name.
+    """
     settings = [*service.environment.values(), *(service.command or ())]
     tokens = {token for text in settings for token in re.split(r"[^\w.-]+", text or "")}
     is_named = other.name in tokens or (
@@ -75,4 +82,5 @@ def _may_use(service: ComposeService, other: ComposeService) -> bool:
 
 
 def _is_public(service: ComposeService) -> bool:
+    """Return whether the service has ports or a domain label."""
     return bool(service.ports) or DOMAIN in read_labels(service.labels)

@@ -23,7 +23,11 @@ _MAX_FILES = 5000  # so that a large build context does not slow down `up`
 
 
 def find_stale_warning(project: Project, service: ComposeService, image: ObservedImage) -> str:
-    """Return a warning that names a file which is newer than the service's image, or ""."""
+    """Return a warning that names a file which is newer than the service's image, or "".
+
+    Compares with the time when the image was last tagged. Modification times in the future are
+    ignored, and any error gives "".
+    """
     try:
         # A fully cached build keeps the image's creation time, but tags the image again.
         built_ns = parse_ns(image.pulled)
@@ -47,7 +51,8 @@ def find_stale_warning(project: Project, service: ComposeService, image: Observe
 def _list_sources(project: Project, service: ComposeService) -> Iterator[tuple[str, int]]:
     """Yield the names and modification times of the files from which the image is built.
 
-    Reads at most `_MAX_FILES` entries of the build context.
+    The Dockerfile comes first, unless it is inline. Ignored and exempt paths are skipped. Reads at
+    most `_MAX_FILES` entries of the build context.
     """
     build = service.build
     assert build is not None
@@ -82,7 +87,10 @@ def _list_copy_sources(text: str, target: str) -> list[str]:
 
 
 def _list_exempt_paths(project: Project, service: ComposeService, context: Path) -> list[Path]:
-    """Return the Compose files, environment files and bind mount sources, which need no rebuild."""
+    """Return the Compose files, environment files and bind mount sources, which need no rebuild.
+
+    Another service's mount is not exempt if it contains the whole build context.
+    """
     paths = [Path(file) for file in project.files]
     paths += [project.working_dir / file for file in (".env", *project.env_files)]
     for other in project.get_all_services().values():
@@ -94,6 +102,7 @@ def _list_exempt_paths(project: Project, service: ComposeService, context: Path)
 
 
 def _read_ignore_patterns(context: Path, dockerfile: Path) -> list[str]:
+    """Return the lines of `DOCKERFILE.dockerignore`, else of `.dockerignore`, else []."""
     for path in (Path(f"{dockerfile}.dockerignore"), context / ".dockerignore"):
         if path.is_file():
             return path.read_text("utf-8").splitlines()

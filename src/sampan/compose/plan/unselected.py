@@ -35,7 +35,10 @@ def check_replaced_volumes(
 def add_network_restarts(
     project: Project, observed: ObservedProject, actions: Sequence[PlanAction]
 ) -> list[PlanAction]:
-    """Return the actions plus a stop and a resume of each other user of a replaced network."""
+    """Return the actions plus a stop and a resume of each other user of a replaced network.
+
+    The stops come first, and the network's recreation waits for them and for all removals.
+    """
     networks = _list_recreated(actions, Subject.NETWORK)
     if not networks:
         return list(actions)
@@ -94,7 +97,10 @@ def _list_recreated(actions: Sequence[PlanAction], subject: Subject) -> list[Pla
 def _list_affected(
     services: Mapping[str, ComposeService], observed: ObservedProject, network_ids: set[str]
 ) -> list[ObservedContainer]:
-    """Return the running containers on these networks, and those that share their namespaces."""
+    """Return the running containers on these networks, and those that share their namespaces.
+
+    All running replicas of an affected service count, except one-off containers and job runs.
+    """
     running = [
         container
         for container in observed.containers

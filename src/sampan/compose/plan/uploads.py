@@ -52,6 +52,7 @@ class UploadPlan(LightRecord, frozen=True, kw_only=True):
 
 
 def list_path_uses(project: Project, service: ComposeService) -> Iterator[PathUse]:
+    """Yield the service's bind mounts, then its secrets and configs that come from files."""
     for volume in service.volumes:
         if volume.type == BIND:
             kind = READ_ONLY if volume.read_only else WRITABLE
@@ -109,7 +110,11 @@ def observe_files(
 def _list_old_engine_warnings(
     api: EngineApi, project: Project, paths: Iterable[str]
 ) -> tuple[str, ...]:
-    """Return a warning if a remote engine can't say whether it has the project's files."""
+    """Return a warning if a remote engine can't say whether it has the project's files.
+
+    Only local paths in the project directory that have content count. An engine on a Unix socket
+    gets no warning.
+    """
     project_paths = [path for path in paths if Path(path).is_relative_to(project.working_dir)]
     if api.client.endpoint.path or not any(map(has_content, project_paths)):
         return ()
@@ -165,7 +170,10 @@ def plan_uploads(
 
 
 def has_content(path: str) -> bool:
-    """Return whether a local path is a regular file or a non-empty directory."""
+    """Return whether a local path is a regular file or a non-empty directory.
+
+    An unreadable directory counts as non-empty.
+    """
     try:
         with os.scandir(path) as entries:
             return next(entries, None) is not None
@@ -178,6 +186,10 @@ def has_content(path: str) -> bool:
 
 
 def _has_only_placeholders(path: str) -> bool:
+    """Return whether the path is a directory with no entries except files such as .gitkeep.
+
+    Returns False if it is unreadable. Raises FileNotFoundError if it is missing.
+    """
     try:
         with os.scandir(path) as entries:
             return all(entry.name in _PLACEHOLDERS for entry in entries)
@@ -204,7 +216,11 @@ def _format_hidden_directory_warning(use: PathUse) -> str:
 
 
 def _find_obstacle(project: Project, service: ComposeService, use: PathUse) -> str:
-    """Return why a mount is not uploaded, or "". Raises InvalidArgument for a writable file."""
+    """Return why a mount is not uploaded, or "". Raises InvalidArgument for a writable file.
+
+    A config is always uploaded. Paths outside the project directory, writable directories and
+    directories that any service can write to are not.
+    """
     path = Path(use.source)
     if use.kind == CONFIG:
         return ""
@@ -242,7 +258,10 @@ def _find_writer(project: Project, directory: Path) -> str:
 
 
 def _check_secret(service: ComposeService, use: PathUse) -> None:
-    """Raise Unsupported if a secret cannot be copied into the service's containers."""
+    """Raise Unsupported if a secret cannot be copied into the service's containers.
+
+    That applies to a directory, a read-only container, a scheduled job, and a target on a tmpfs.
+    """
     tmpfs_targets = [text.partition(":")[0] for text in service.tmpfs]
     tmpfs_targets += [volume.target for volume in service.volumes if volume.type == "tmpfs"]
     obstacles = {

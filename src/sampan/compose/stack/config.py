@@ -28,7 +28,11 @@ def render_stack(project: Project, version: str) -> YamlMapping:
 
 
 def _reshape_service(service: YamlMapping) -> None:
-    """Rewrite a rendered service in place to the forms that `stack config` prints."""
+    """Rewrite a rendered service in place to the forms that `stack config` prints.
+
+    Hosts become `name:address`, published ports ints and `cpus` strings. A secret's default target
+    is dropped, and mounts are reshaped.
+    """
     if hosts := service.get("extra_hosts"):
         service["extra_hosts"] = [host.replace("=", ":", 1) for host in hosts]
     for port in service.get("ports", ()):
@@ -46,7 +50,10 @@ def _reshape_service(service: YamlMapping) -> None:
 
 
 def _reshape_mount(volume: YamlMapping) -> None:
-    """Rewrite a rendered mount in place to the form that `stack config` prints."""
+    """Rewrite a rendered mount in place to the form that `stack config` prints.
+
+    Drops `create_host_path` and empty option sections, and makes a tmpfs size an int.
+    """
     volume.get("bind", {}).pop("create_host_path", None)
     tmpfs = volume.get("tmpfs", {})
     if "size" in tmpfs:

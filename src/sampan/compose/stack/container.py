@@ -32,8 +32,10 @@ def drop_unset(document: Json) -> Json:
 def make_container_spec(
     project: Project, service: ComposeService, get_file_id: Callable[[str, str], str]
 ) -> Json:
-    """Build a swarm ContainerSpec; `get_file_id(kind, name)` returns a secret's or config's ID.
-    Raises InvalidArgument for a `security_opt` that swarm services do not support.
+    """Build a swarm ContainerSpec without unset fields.
+
+    `get_file_id(kind, name)` returns a secret's or config's ID. Raises InvalidArgument for a
+    `security_opt` that swarm services do not support.
     """
     spec: Json = {
         "Image": service.image,
@@ -79,6 +81,7 @@ def make_container_spec(
 
 
 def _translate_dns(service: ComposeService) -> Json | None:
+    """Return the swarm DNSConfig without empty fields, or None if all are empty."""
     dns_config = {
         "Nameservers": list(service.dns),
         "Search": list(service.dns_search),
@@ -88,6 +91,7 @@ def _translate_dns(service: ComposeService) -> Json | None:
 
 
 def _translate_health(check: Healthcheck | None) -> Json | None:
+    """Return the health check without zero values; a disabled one has the test `NONE`."""
     if check is None:
         return None
     if check.disable:
@@ -98,7 +102,8 @@ def _translate_health(check: Healthcheck | None) -> Json | None:
 def _translate_privileges(service: ComposeService) -> Json | None:
     """Convert `security_opt` to swarm Privileges, or None if there are no options.
 
-    Raises InvalidArgument for an unsupported option.
+    Raises InvalidArgument for any option except `no-new-privileges` and an unconfined `seccomp` or
+    `apparmor`.
     """
     privileges: Json = {}
     for option in service.security_opt:
@@ -117,6 +122,10 @@ def _translate_privileges(service: ComposeService) -> Json | None:
 
 
 def _translate_mount(project: Project, volume: VolumeMount) -> Json:
+    """Convert a mount to a swarm's form; a declared volume gets its real name and options.
+
+    Of the bind and tmpfs options, only the propagation and the size are kept.
+    """
     mount_spec: Json = {"Type": volume.type, "Target": volume.target}
     if volume.read_only:
         mount_spec["ReadOnly"] = True
@@ -132,7 +141,10 @@ def _translate_mount(project: Project, volume: VolumeMount) -> Json:
 
 
 def _translate_tmpfs(entry: str) -> Json:
-    """Return the mount for `PATH[:OPTIONS]`, with the size and the mode among the options."""
+    """Return the mount for `PATH[:OPTIONS]`, with the size and the mode among the options.
+
+    Other options and unparsable values are ignored.
+    """
     target, _, text = entry.partition(":")
     options = dict(option.partition("=")[::2] for option in text.split(","))
     limits = {}
@@ -144,7 +156,10 @@ def _translate_tmpfs(entry: str) -> Json:
 
 
 def _apply_named_volume(project: Project, volume: VolumeMount, mount_spec: Json) -> None:
-    """Set a named volume's real name and its options in the swarm mount `mount_spec`."""
+    """Set a named volume's real name and its options in the swarm mount `mount_spec`.
+
+    An undeclared volume is left unchanged. An external volume gets no labels or driver.
+    """
     definition = project.volumes.get(volume.source)
     if definition is None:
         return
@@ -168,7 +183,10 @@ def _apply_named_volume(project: Project, volume: VolumeMount, mount_spec: Json)
 def _translate_files(
     project: Project, service: ComposeService, kind: str, get_file_id: Callable[[str, str], str]
 ) -> list[Json]:
-    """Convert a service's secrets or configs to swarm references, sorted by target."""
+    """Convert a service's secrets or configs to swarm references, sorted by target.
+
+    The defaults are owner 0:0, mode 0444 and the target `NAME` (secret) or `/NAME` (config).
+    """
     references = service.secrets if kind == "secret" else service.configs
     definitions = project.secrets if kind == "secret" else project.configs
     translated = []

@@ -59,14 +59,21 @@ def has_same_tasks(current: Mapping[str, Any], desired: Mapping[str, Any]) -> bo
 
 
 def must_replace_tasks(current: Mapping[str, Any], desired: Mapping[str, Any]) -> bool:
-    """Return whether the running tasks are replaced when the service gets the desired spec."""
+    """Return whether the running tasks are replaced when the service gets the desired spec.
+
+    That is so if the task template or the endpoint spec differs.
+    """
     before = _normalise_spec(current)
     after = _normalise_spec(desired)
     return any(before.get(key) != after.get(key) for key in (TASK_TEMPLATE, "EndpointSpec"))
 
 
 def _normalise_spec(spec: Mapping[str, Any]) -> Json:
-    """Strip a service spec of defaults and other fields that a comparison ignores."""
+    """Strip a service spec of defaults and other fields that a comparison ignores.
+
+    Those are the stack's image label, `ImageID`, and an autoscaled service's replica count. Update
+    and rollback policies are filled with their defaults.
+    """
     policies = {key: _normalise_policy(spec.get(key) or {}) for key in _POLICY_KEYS}
     labels = {
         key: text for key, text in (spec.get("Labels") or {}).items() if key != STACK_IMAGE_LABEL
@@ -87,7 +94,11 @@ def _normalise_policy(policy: Mapping[str, Any]) -> Json:
 
 
 def _drop_defaults(parent: str, value: Any) -> Any:
-    """Drop empty and default values, and sort the lists whose order is not significant."""
+    """Drop empty and default values, and sort the lists whose order is not significant.
+
+    Works recursively on a copy; `parent` is the value's field name. Also strips `CAP_` from
+    capabilities, and the base directory from secret and config targets.
+    """
     if isinstance(value, Mapping):
         fields = {key: _drop_defaults(key, value[key]) for key in sorted(value)}  # for `repr` below
         if parent in _TARGET_BASE_DIRS and (file := fields.get("File")):
@@ -106,7 +117,11 @@ def _drop_defaults(parent: str, value: Any) -> Any:
 
 
 def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
-    """Yield a short description of each difference between two parts of service specs."""
+    """Yield a short description of each difference between two parts of service specs.
+
+    Labels, sysctls, options and environment variables list their changed keys. Only the
+    FIELDS_WITH_VALUES show `old -> new`; other fields show just their name.
+    """
     if before == after:
         return
     name = path[-1] if path else ""
@@ -129,7 +144,7 @@ def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
 
 
 def _to_mapping(value: Any) -> dict[str, str]:
-    """Return a mapping, or a list of KEY=VALUE strings, as a dict by key."""
+    """Return a mapping as a dict, or map each KEY to its whole KEY=VALUE string; None is {}."""
     if isinstance(value, Mapping):
         return dict(value)
     return {text.partition("=")[0]: text for text in value or ()}

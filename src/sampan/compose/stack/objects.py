@@ -32,7 +32,10 @@ def list_orphaned_services(client: Client, project: Project) -> list[Json]:
 
 
 def list_missing_networks(client: Client, project: Project) -> dict[str, ComposeNetwork]:
-    """Return the networks to create, by name. Raises InvalidArgument for a missing external one."""
+    """Return the networks to create, by name. Raises InvalidArgument for a missing external one.
+
+    Only networks that a service uses count. An external network must also have swarm scope.
+    """
     used = {key for service in project.services.values() for key in service.networks}
     existing = {network["Name"] for network in list_stack_objects(client, "networks", project.name)}
     missing = {}
@@ -47,6 +50,10 @@ def list_missing_networks(client: Client, project: Project) -> dict[str, Compose
 
 
 def make_network_body(project: Project, network: ComposeNetwork, name: str) -> Json:
+    """Return the create request for a stack's network, with the stack's label.
+
+    The default driver is overlay.
+    """
     body: Json = {
         "Name": name,
         "Driver": network.driver or "overlay",
@@ -129,7 +136,9 @@ def pair_services(
     """Yield each service's desired spec, the existing service or None, and a warning or "".
 
     `policy` controls when images are pinned to a digest. `get_file_id` returns a secret's or
-    config's ID. In the existing service's spec, network IDs are replaced with names.
+    config's ID. In the existing service's spec, network IDs are replaced with names. The desired
+    spec inherits `ForceUpdate`, an unchanged image's digest unless it is pinned again, and the
+    existing task template if that is equivalent.
     """
     deployed = {
         service_object["Spec"]["Name"]: service_object

@@ -27,7 +27,11 @@ PlanRow = tuple[str, str, str, str]  # action, object kind, name, reason
 def plan_stack(
     client: Client, project: Project, policy: str, pin_image: PinImage, *, prune: bool
 ) -> Iterator[PlanRow]:
-    """Yield (action, kind, name, reason) for each object of a stack's deployment."""
+    """Yield (action, kind, name, reason) for each object of a stack's deployment.
+
+    The order is orphaned services, missing networks, secrets, configs, services. Existing networks
+    have no row.
+    """
     for service in list_orphaned_services(client, project):
         reason = "it is no longer in the Compose files"
         if prune:

@@ -63,7 +63,10 @@ UNSUPPORTED_KEYS = (
 
 
 def find_unsupported_key(tree: Mapping[str, Any]) -> BadKey | None:
-    """Return an error for the first key that swarm services do not support, or None."""
+    """Return an error for the first key that swarm services do not support, or None.
+
+    A top-level `jobs` section counts; keys with empty or false values do not.
+    """
     if tree.get("jobs"):
         return BadKey(("jobs",), "a stack's jobs are services with `deploy.mode: replicated-job`")
     for name, service in (tree.get("services") or {}).items():
@@ -112,6 +115,10 @@ def make_service_spec(
 
 
 def _translate_resources(service: ComposeService) -> Json:
+    """Return the non-empty Limits and Reservations of a service.
+
+    `deploy.resources` overrides `cpus`, `mem_limit`, `pids_limit` and `mem_reservation`.
+    """
     deploy = service.deploy
     limits = _translate_amounts(deploy.resources.limits if deploy else None)
     reservations = _translate_amounts(deploy.resources.reservations if deploy else None)
@@ -129,7 +136,10 @@ def _translate_resources(service: ComposeService) -> Json:
 
 
 def _translate_amounts(amounts: ComposeResourceAmounts | None) -> Json:
-    """Convert CPU, memory, process and generic resource amounts to a swarm's form."""
+    """Convert CPU, memory, process and generic resource amounts to a swarm's form.
+
+    Zero amounts are omitted.
+    """
     if amounts is None:
         return {}
     resources: Json = {
@@ -146,10 +156,12 @@ def _translate_amounts(amounts: ComposeResourceAmounts | None) -> Json:
 
 
 def _to_nano_cpus(cpus: float) -> int:
+    """Convert CPUs to nano CPUs, rounded to a thousandth of a CPU."""
     return round(float(cpus) * 1000) * 1_000_000
 
 
 def _translate_restart(service: ComposeService) -> Json | None:
+    """Return the RestartPolicy from `deploy.restart_policy`, else from `restart`, else None."""
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None:
         restart_policy: Json = {
@@ -169,6 +181,7 @@ def _translate_restart(service: ComposeService) -> Json | None:
 
 
 def _translate_placement(service: ComposeService) -> Json | None:
+    """Return the swarm Placement without empty fields, or None if all are empty."""
     placement = service.deploy.placement if service.deploy else None
     if placement is None:
         return None
@@ -184,6 +197,7 @@ def _translate_placement(service: ComposeService) -> Json | None:
 
 
 def _translate_networks(project: Project, service: ComposeService) -> list[Json]:
+    """Return the network attachments sorted by real name, with the service's name as an alias."""
     attachments = []
     for key in service.list_networks_by_priority():
         attachment = service.networks[key]
@@ -205,6 +219,10 @@ def _translate_log_driver(service: ComposeService) -> Json | None:
 
 
 def _translate_mode(service: ComposeService) -> Json:
+    """Return the swarm Mode, by default replicated.
+
+    A replicated job uses the replica count for both its concurrency and its completions.
+    """
     deploy = service.deploy
     mode = deploy.mode if deploy else ""
     job = {"MaxConcurrent": service.replicas, "TotalCompletions": service.replicas}
@@ -217,7 +235,7 @@ def _translate_mode(service: ComposeService) -> Json:
 
 
 def _translate_policy(config: UpdateConfig | None) -> Json | None:
-    """Convert an update or rollback config to a swarm's form."""
+    """Convert an update or rollback config to a swarm's form; the default parallelism is 1."""
     if config is None:
         return None
     return {
@@ -233,7 +251,8 @@ def _translate_policy(config: UpdateConfig | None) -> Json | None:
 def _translate_endpoint(service: ComposeService) -> Json:
     """Convert a service's ports and endpoint mode to a swarm EndpointSpec.
 
-    Raises InvalidArgument for a range of published ports.
+    Ports default to tcp and ingress, and are sorted by published port. Raises InvalidArgument for a
+    range of published ports.
     """
     ports = []
     for port in service.ports:

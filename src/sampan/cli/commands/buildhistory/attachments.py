@@ -25,6 +25,7 @@ def read_blob(context: Context, digest: str) -> bytes:
 
 
 def get_attachment_type(blob: BlobDescriptor) -> str:
+    """Return the blob's in-toto predicate type, or else its media type."""
     return blob.annotations.get(PREDICATE_TYPE_ANNOTATION, "") or blob.media_type
 
 

@@ -52,7 +52,10 @@ _KEEP_GIT_DIR_ATTRIBUTE = "build-arg:BUILDKIT_CONTEXT_KEEP_GIT_DIR"
 
 
 def make_inspect_document(context: Context, record: HistoryRecord) -> Document:
-    """Return the record with all fields, including empty ones. `Duration` is in nanoseconds."""
+    """Return the record with all fields, including empty ones. `Duration` is in nanoseconds.
+
+    Reads the build's local paths from buildx's files, and its provenance from the engine.
+    """
     attributes = dict(record.FrontendAttrs)
     attributes.pop("frontend.caps", None)
     source, dockerfile = load_local_paths(context, record.Ref)
@@ -92,7 +95,10 @@ def make_inspect_document(context: Context, record: HistoryRecord) -> Document:
 
 
 def _describe_outcome(record: HistoryRecord) -> Document:
-    """Return a past build's times, status, error and step counts."""
+    """Return a past build's times, status, error and step counts.
+
+    Times are local, and the status `error` is shown as `failed`.
+    """
     status = get_status(record)
     error = record.error
     return {
@@ -149,7 +155,7 @@ def _format_local_time(timestamp_ns: int) -> str:
 
 
 def drop_empty(document: Document) -> Document:
-    """Return the document without empty fields, except counts, `Ref` and `Config`."""
+    """Return the document without empty fields at any depth, except counts, `Ref` and `Config`."""
     result: Document = {}
     for name, value in document.items():
         if isinstance(value, dict):

@@ -33,7 +33,8 @@ REFERENCE_ANNOTATION = "vnd.buildkit.history.reference"
 def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) -> None:
     """Export the named build records, by default the newest, to --output or stdout.
 
-    Raises Exit if no record is found or the output would go to a terminal.
+    --all exports every completed record. Raises Exit if no record is found, if --all has
+    references, or if the output would go to a terminal.
     """
     check_builder(context, flags)
     if flags.get_bool("all") and names:
@@ -74,7 +75,10 @@ class _Layout:
         return self.add(media_type, encode_indented(document, "  ").encode())
 
     def pack(self, manifests: list[Document]) -> bytes:
-        """Return the layout as a gzipped tar, with these manifests at the top."""
+        """Return the layout as a gzipped tar, with these manifests at the top.
+
+        Several manifests are nested in one index blob, so that index.json always has one entry.
+        """
         root = manifests[0]
         if len(manifests) > 1:
             index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests}
@@ -94,7 +98,10 @@ class _Layout:
 
 
 def _add_record(context: Context, layout: _Layout, record: HistoryRecord) -> Document:
-    """Add a build's record and blobs to the layout; return its manifest's descriptor."""
+    """Add a build's record and blobs to the layout; return its manifest's descriptor.
+
+    The layers are the log, the error and the attestations, fetched from the engine.
+    """
     blobs = [blob for blob in (record.logs, record.externalError) if blob is not None]
     layers = []
     for blob in [*blobs, *list_attachments(record)]:

@@ -53,6 +53,11 @@ _CONFIG_TITLES = {
 
 
 def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str]) -> None:
+    """Print a build record, by default the newest, as text, as JSON or with a template.
+
+    The text form also shows a failed step's log, and the command that prints the logs. Raises Exit
+    if there is no such record.
+    """
     check_builder(context, flags)
     record = get_record(context, *names)
     document = make_inspect_document(context, record)
@@ -103,7 +108,11 @@ def _pick_rows(document: Document, titles: dict[str, str]) -> list[tuple[str, st
 
 
 def _format_record(document: Document) -> Iterator[str]:
-    """Yield the sections of `history inspect`'s readable text for a build."""
+    """Yield the sections of `history inspect`'s readable text for a build.
+
+    The sections are summary, named contexts, outcome, configuration, build arguments, labels,
+    materials and attachments. Empty fields and tables are omitted.
+    """
     yield _tabulate(_pick_rows(document, _SUMMARY_TITLES)) + "\n"
     yield _format_pairs("NAMED CONTEXT", document["NamedContexts"])
     yield _tabulate(list(_list_outcome_rows(document))) + "\n"
@@ -149,7 +158,10 @@ def _format_pairs(title: str, pairs: list[dict[str, str]]) -> str:
 
 
 def _format_failure(context: Context, record: HistoryRecord) -> str:
-    """Return the failed step's last lines and the Dockerfile around it, or ""."""
+    """Return the failed step's last lines and the Dockerfile around it, or "".
+
+    Fetches the error and the build's log from the engine.
+    """
     if record.externalError is None:
         return ""
     from sampan.cli.building.summary import render_failure
@@ -165,6 +177,10 @@ def _format_failure(context: Context, record: HistoryRecord) -> str:
 def run_buildx_history_inspect_attachment(
     context: Context, flags: Flags, arguments: list[str]
 ) -> None:
+    """Print a build's attachment, chosen by its digest or else by --type.
+
+    Raises Exit if neither is given, or if the record or the type is not found.
+    """
     check_builder(context, flags)
     kind = flags.get_text("type")
     if len(arguments) < 2 and not kind:

@@ -72,6 +72,7 @@ def _parse_offset(reference: str) -> int:
 
 
 def to_nanoseconds(timestamp: Timestamp | None) -> int:
+    """Return the timestamp as Unix nanoseconds; None gives 0."""
     return 0 if timestamp is None else timestamp.seconds * NANOS + timestamp.nanos
 
 
@@ -81,6 +82,7 @@ def measure_duration_ns(record: HistoryRecord) -> int:
 
 
 def format_duration(duration_ns: int) -> str:
+    """Format a duration as `12.3s`, or from one minute on as `2m  5s`."""
     seconds = duration_ns / NANOS
     return f"{seconds:.1f}s" if seconds < 60 else f"{int(seconds) // 60}m {int(seconds) % 60:2}s"
 
@@ -125,14 +127,22 @@ def parse_filter(text: str) -> RecordFilter:
 def _make_text_filter(
     get_text: Callable[[HistoryRecord], str], value: str, *, exact: bool, equal: bool
 ) -> RecordFilter:
-    """Build a record filter on a string field: equal, containing, or unequal."""
+    """Build a record filter on a string field.
+
+    With `equal`, the field must contain `value`, or equal it if `exact`. Otherwise the whole field
+    must differ from `value`.
+    """
     if not equal:
         return lambda record: get_text(record) != value
     return lambda record: get_text(record) == value if exact else value in get_text(record)
 
 
 def _make_time_filter(key: str, value: str, compare: Callable[[int, int], bool]) -> RecordFilter:
-    """Build a record filter that compares the duration, start or end with `value`."""
+    """Build a record filter that compares the duration, start or end with `value`.
+
+    For the start and end, a duration means that long ago. A running build matches only on
+    `startedAt`. Raises Exit for an invalid value.
+    """
     try:
         duration_ns: int | None = parse_duration_ns(value)
     except ValueError:

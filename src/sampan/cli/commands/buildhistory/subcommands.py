@@ -34,6 +34,11 @@ _STATUS_NAMES = {"running": "Running", "completed": "Completed"}
 
 
 def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the build records that match all filters: running ones first, then newest first.
+
+    --local keeps the builds of the current git repository. `--format json` prints one object per
+    line.
+    """
     check_builder(context, flags)
     filters = [parse_filter(text) for text in flags.get_list("filter")]
     if flags.get_bool("local"):
@@ -63,7 +68,10 @@ def _format_record_name(context: Context, record: HistoryRecord) -> str:
 
 
 def _make_listing(context: Context, *, no_trunc: bool) -> Listing:
-    """Define the table of `buildx history ls`; `no_trunc` disables the truncation of names."""
+    """Define the table of `buildx history ls`; `no_trunc` disables the truncation of names.
+
+    A running build's duration ends in `+`, and a canceled build has the status Error.
+    """
 
     def name(record: HistoryRecord) -> str:
         record_name = _format_record_name(context, record)
@@ -92,7 +100,11 @@ def _make_listing(context: Context, *, no_trunc: bool) -> Listing:
 
 
 def _describe_record(context: Context, record: HistoryRecord) -> dict[str, object]:
-    """Return a build's summary for `buildx history ls --format json`."""
+    """Return a build's summary for `buildx history ls --format json`.
+
+    The keys are `ref`, `name`, `status`, `created_at`, the three step counts and, if it has ended,
+    `completed_at`.
+    """
     row: dict[str, object] = {
         "ref": f"default/default/{record.Ref}",
         "name": _format_record_name(context, record),
@@ -129,7 +141,10 @@ def _get_git_remote_url() -> str:
 
 
 def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> int:
-    """Delete build records and their local references. Return 1 if any deletion fails."""
+    """Delete build records and their local references. Return 1 if any deletion fails.
+
+    --all covers only completed builds. Raises Exit unless either --all or references are given.
+    """
     check_builder(context, flags)
     if bool(names) == flags.get_bool("all"):
         raise Exit(1, "ERROR: rm requires either --all or at least one argument")
@@ -148,6 +163,7 @@ def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> i
 
 
 def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) -> None:
+    """Replay a build's progress on stderr, by default the newest; follow it while it runs."""
     from sampan.cli.building.run import choose_progress_mode, make_display
     from sampan.cli.building.trace import Trace
 

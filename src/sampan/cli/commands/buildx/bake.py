@@ -41,7 +41,11 @@ FORWARDED_FLAGS = ("call", "provenance", "sbom")  # flags passed unchanged to ea
 
 
 def _read_files(context: Context, flags: Flags) -> BakeFile:
-    """Read the files named by -f, or the default files. Raises Exit or InvalidArgument."""
+    """Read the files named by -f, or the default files. Raises Exit or InvalidArgument.
+
+    Compose files are read before the others, and "-" is stdin. `--var` overrides environment
+    variables.
+    """
     environment = dict(context.environment)
     for item in flags.get_list("var"):
         name, _, value = item.partition("=")
@@ -73,7 +77,10 @@ def _read_files(context: Context, flags: Flags) -> BakeFile:
 
 
 def _read_overrides(context: Context, flags: Flags, file: BakeFile) -> Overrides:
-    """Return the overrides from `--set` and its shorthand flags."""
+    """Return the overrides from `--set` and its shorthand flags.
+
+    The shorthands `--push`, `--load`, `--no-cache` and `--pull` apply to all targets.
+    """
     overrides = Overrides(context.environment)
     assignments = flags.get_list("set") + [
         f"*.{name}=true" for name in ("push", "load") if flags.get_bool(name)
@@ -87,7 +94,10 @@ def _read_overrides(context: Context, flags: Flags, file: BakeFile) -> Overrides
 
 
 def _expand_patterns(requested: list[str], available: list[str]) -> list[str]:
-    """Return the names, with patterns such as `web-*` replaced by the names they match."""
+    """Return the names, with patterns such as `web-*` replaced by the names they match.
+
+    A pattern without matches is kept.
+    """
     return [
         name
         for pattern in requested
@@ -102,7 +112,10 @@ def _format_definition(
     selected: list[str],
     targets: Mapping[str, Any],
 ) -> str:
-    """Return the groups and targets as a JSON bake file; `requested` is its default group."""
+    """Return the groups and targets as a JSON bake file; `requested` is its default group.
+
+    The targets are the selected ones and those that they use as contexts.
+    """
     default = {*groups.get("default", []), *requested} - {"default"}
     group_blocks = {name: {"targets": members} for name, members in groups.items()}
     group_blocks["default"] = {"targets": sorted(default) or ["default"]}
@@ -119,7 +132,8 @@ def _check_privileges(
     """Check whether the targets need entitlements that `--allow` and `--set` do not grant.
 
     On a terminal, prompt and raise Exit if the user declines. Without a terminal, print a warning,
-    or raise Exit if BUILDX_BAKE_ENTITLEMENTS_FS=1.
+    or raise Exit if BUILDX_BAKE_ENTITLEMENTS_FS=1; the value 0 grants all paths. The current
+    directory, and reading the directories of -f files, are always granted.
     """
     allowed = [value for text in flags.get_list("allow") for value in text.split(",")]
     setting = context.environment.get("BUILDX_BAKE_ENTITLEMENTS_FS", "").lower()
@@ -141,6 +155,7 @@ def _check_privileges(
 def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> None:
     """Build the named targets and their dependencies in sequence, or handle --list or --print.
 
+    The default is the group `default`. Checks entitlements first, and writes --metadata-file last.
     Raises Unsupported for a remote definition, and Exit at the first failed build.
     """
     if names and names[0].startswith(REMOTE_PREFIXES):
@@ -188,7 +203,8 @@ def _build_target(
     """Build one target, store its result in `metadata`, and return the image ID or "".
 
     `metadata` is None for a target that is only another target's context; its outputs are skipped.
-    Raises Exit if the build fails.
+    `images` has the IDs of the targets already built. Prints a heading to stderr. Raises Exit if
+    the build fails.
     """
     from sampan.cli.commands.images.build import BUILD
 
@@ -224,7 +240,10 @@ def _build_target(
 
 
 def _prepare_dockerfile(target: Mapping[str, Any], source: str, temp_dir: str) -> str:
-    """Return the path of the target's Dockerfile; write an inline one into `temp_dir`."""
+    """Return the path of the target's Dockerfile; write an inline one into `temp_dir`.
+
+    A name is relative to the context, unless it starts with `cwd://` or the context is remote.
+    """
     if inline := target.get("dockerfile-inline"):
         path = Path(temp_dir, "Dockerfile")
         path.write_text(str(inline))

@@ -11,7 +11,10 @@ COMMON_FLAGS = (BUILDER_FLAG, DEBUG_FLAG)
 
 
 def check_builder(context: Context, flags: Flags) -> None:
-    """Raise NotFound if the selected builder is unknown, because it may refer to another host."""
+    """Raise NotFound if the selected builder is unknown, because it may refer to another host.
+
+    The name comes from --builder, else BUILDX_BUILDER. Without either, nothing is checked.
+    """
     if name := flags.get_text("builder") or context.environment.get("BUILDX_BUILDER", ""):
         from sampan.cli.commands.buildx.instances import Builders
 

@@ -37,7 +37,7 @@ class Builders:
         return name if name in self.list_all() else DEFAULT_BUILDER
 
     def list_all(self) -> dict[str, str]:
-        """Return the requested driver of each builder, by name."""
+        """Return the requested driver of each builder by name, starting with "default"."""
         drivers = {DEFAULT_BUILDER: DEFAULT_DRIVER}
         instances = self._directory / "instances"
         for name in sorted(os.listdir(instances) if instances.is_dir() else ()):

@@ -28,7 +28,10 @@ JSON_FORMATS = frozenset({"json", "{{json.}}"})
 
 
 def _describe_builder(context: Context, builders: Builders, name: str, driver: str) -> Builder:
-    """Return a builder as buildx describes it; its only node is the engine."""
+    """Return a builder as buildx describes it; its only node is the engine.
+
+    Requests the engine's version for its platform.
+    """
     engine = context.client.get("/version")
     node = {
         "Endpoint": context.context_name,
@@ -63,6 +66,10 @@ def _make_rows(builder: Builder, *, is_table: bool) -> list[Row]:
 
 
 def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the builders, the default one last, each followed by its node.
+
+    The JSON format prints one object per builder.
+    """
     builders = Builders(context)
     drivers = builders.list_all()
     names = [*(name for name in drivers if name != DEFAULT_BUILDER), DEFAULT_BUILDER]
@@ -80,6 +87,7 @@ def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> None
 
 
 def run_buildx_inspect(context: Context, flags: Flags, names: list[str]) -> None:
+    """Print a builder, by default the selected one, and its node. Raises NotFound."""
     builders = Builders(context)
     name = names[0] if names else flags.get_text("builder") or builders.current
     builders.check_exists(name)

@@ -17,12 +17,14 @@ MULTI_NODE_FLAGS = ("append", "leave")
 
 
 def run_buildx_version(context: Context, _flags: Flags, _arguments: list[str]) -> None:
+    """Print the buildx version that Sampan emulates, and Sampan's release."""
     context.println(f"github.com/docker/buildx {BUILDX_VERSION} sampan-{RELEASE}")
 
 
 def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> None:
     """Register another name for the engine's builder, and print the name.
 
+    The default name is random. --use also selects it, and flags without effect print a warning.
     Raises Exit for an unsupported driver, node option or endpoint, or if the name exists.
     """
     driver = flags.get_text("driver") or "docker-container"
@@ -56,10 +58,15 @@ def _generate_builder_name() -> str:
 
 
 def run_buildx_use(context: Context, _flags: Flags, names: list[str]) -> None:
+    """Save the named builder as the current one, printing nothing. Raises NotFound."""
     Builders(context).use(names[0], context.get_endpoint().address)
 
 
 def run_buildx_rm(context: Context, flags: Flags, names: list[str]) -> int:
+    """Remove the named builders, by default the selected one; return 1 if any removal fails.
+
+    --all-inactive does nothing.
+    """
     builders = Builders(context)
     if flags.get_bool("all-inactive"):
         return 0  # builders are never inactive

@@ -17,6 +17,7 @@ _PARTIAL_MATCH_FILTERS = frozenset({"id"})  # filters that accept a partial valu
 
 
 def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Print the build cache's records, then their totals unless only --format is given."""
     check_builder(context, flags)
     items = _list_filtered(context, flags) if flags.get_list("filter") else _list_records(context)
     if flags.get_bool("verbose"):
@@ -37,7 +38,11 @@ def _list_records(context: Context) -> list[CacheRecordJson]:
 
 
 def _list_filtered(context: Context, flags: Flags) -> list[CacheRecordJson]:
-    """Return the cache records that match `--filter`, which the engine evaluates."""
+    """Return the cache records that match `--filter`, which the engine evaluates.
+
+    The records have the keys of `/system/df`. The `id` filter matches partially; all others
+    exactly.
+    """
     from sampan.client.buildkit.calls import CONTROL_PREFIX, call_grpc
     from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse
 
@@ -111,7 +116,10 @@ def _format_verbose(item: CacheRecordJson) -> str:
 
 
 def _format_totals(items: list[CacheRecordJson]) -> str:
-    """Format the build cache's shared, private, reclaimable and total sizes."""
+    """Format the build cache's shared, private, reclaimable and total sizes.
+
+    Shared and private are omitted if nothing is shared.
+    """
     shared = sum(item["Size"] for item in items if item.get("Shared"))
     reclaimable = sum(item["Size"] for item in items if not item.get("InUse"))
     total = sum(item["Size"] for item in items)

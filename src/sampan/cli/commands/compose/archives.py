@@ -25,6 +25,10 @@ def _get_container(context: ComposeContext, service: str, index: int) -> Observe
 
 
 def run_compose_commit(context: ComposeContext, flags: Flags, args: list[str]) -> None:
+    """Commit a service's container as an image, and show its ID in the progress display.
+
+    The default tag is `latest`. Raises Exit if there is no such container.
+    """
     from sampan.cli.references import split_reference
 
     container = _get_container(context, args[0], flags.get_int("index"))
@@ -47,6 +51,10 @@ def run_compose_commit(context: ComposeContext, flags: Flags, args: list[str]) -
 
 
 def run_compose_export(context: ComposeContext, flags: Flags, args: list[str]) -> None:
+    """Write the file system of a service's container as a tar archive to --output or stdout.
+
+    Raises Exit if there is no such container, or if the archive would go to a terminal.
+    """
 
     container = _get_container(context, args[0], flags.get_int("index"))
     output = flags.get_text("output")

@@ -78,6 +78,10 @@ def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) 
 
 
 def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) -> LoadOptions:
+    """Return the load options with the `--no-*` flags applied; label files are discarded.
+
+    `--compatibility` also disables normalization.
+    """
     consistent = not flags.get_bool("no-consistency")
     return replace(
         context.make_load_options(names),
@@ -93,7 +97,10 @@ def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) 
 def _load_project(
     context: ComposeContext, flags: Flags, names: list[str], *, environment: bool = True
 ) -> Project:
-    """Load the Compose project for the named services, and print its warnings."""
+    """Load the Compose project for the named services, and print its warnings.
+
+    With `environment` false, env files are not read.
+    """
     options = _make_load_options(context, flags, names)
     if not environment:
         options = replace(options, resolve_environment=False)
@@ -104,7 +111,7 @@ def _load_project(
 
 
 def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Project:
-    """Load the Compose project and, unless `--no-consistency`, check its names."""
+    """Load the project and, unless `--no-consistency`, check its container names."""
     project = _load_project(context, flags, names)
     if not flags.get_bool("no-consistency"):
         check_container_names(project)
@@ -114,7 +121,11 @@ def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Pr
 def _format_project(
     context: ComposeContext, flags: Flags, names: list[str], output_format: str
 ) -> str:
-    """Load the project and render it in canonical form; `output_format` is "json" or "yaml"."""
+    """Load the project and render it in canonical form; `output_format` is "json" or "yaml".
+
+    Dollar signs are doubled. `--resolve-image-digests` pins the images; `--lock-image-digests` does
+    too, and keeps only the services' images.
+    """
     project = _load_checked(context, flags, names)
     digests_only = flags.get_bool("lock-image-digests")
     if digests_only or flags.get_bool("resolve-image-digests"):
@@ -139,7 +150,10 @@ def _keep_image_only(service: dict[str, Any]) -> dict[str, Any]:
 def _format_tree(
     context: ComposeContext, flags: Flags, names: list[str], output_format: str
 ) -> str:
-    """Render the merged Compose files as JSON or YAML, without building a project."""
+    """Render the merged Compose files as JSON or YAML, without building a project.
+
+    Keys are sorted, and warnings are printed. The image digest flags apply as in `_format_project`.
+    """
     loaded = load_tree(_make_load_options(context, flags, names))
     for warning in loaded.notes.warnings:
         context.warn(warning)
@@ -165,7 +179,11 @@ def _sort_keys(value: Any) -> Any:
 def _list_lines(
     context: ComposeContext, flags: Flags, names: list[str], list_flag: str
 ) -> list[str]:
-    """Return the output lines for the list flag `list_flag`, such as "services"."""
+    """Return the output lines for the list flag `list_flag`, such as "services".
+
+    Services are in dependency order. `names` applies only to profiles, images and environment;
+    hashes are selected by the value of --hash.
+    """
     if list_flag == "services" and flags.get_bool("no-interpolate"):
         return sorted(load_tree(_make_load_options(context, flags, [])).tree.get("services") or {})
     selected = names if list_flag in {"profiles", "images", "environment"} else []
@@ -197,7 +215,10 @@ def _list_lines(
 
 
 def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    """Print the variables that the Compose files interpolate, with their defaults."""
+    """Print the variables that the Compose files interpolate, with their defaults.
+
+    The output is a table sorted by name, or JSON or YAML with --format.
+    """
     options = replace(_make_load_options(context, flags, names), interpolate=False)
     variables: dict[str, dict[str, object]] = {}
     for variable in list_variables(load_tree(options).tree):
@@ -256,7 +277,10 @@ CONFIG = ComposeSubcommand(
 
 
 def pin_project(project: Project, context: Context) -> Project:
-    """Return the project with every service's image named by digest. Raises EngineError."""
+    """Return the project with every service's image named by digest. Raises EngineError.
+
+    The images of jobs and `pre_start` hooks are pinned too.
+    """
 
     def pin_service(service: ComposeService) -> ComposeService:
         hooks = tuple(
@@ -283,7 +307,8 @@ def pin_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
 def pin_image(image: str, context: Context) -> str:
     """Return the image's canonical name pinned to its current registry digest.
 
-    An existing digest is kept without a registry lookup. Raises EngineError if the lookup fails.
+    An existing digest is kept without the tag and without a registry lookup; "" is returned as is.
+    Raises EngineError if the lookup fails.
     """
     from sampan.cli.credentials import make_auth_header
     from sampan.client.exchange import quote

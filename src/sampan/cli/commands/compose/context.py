@@ -53,7 +53,10 @@ class ComposeContext:
 
     @cached_property
     def variables(self) -> Mapping[str, str]:
-        """Return the environment plus the project's `.env`, for `-e NAME` and COMPOSE_ settings."""
+        """Return the environment plus the project's `.env`, for `-e NAME` and COMPOSE_ settings.
+
+        If an env file cannot be read, returns only the environment.
+        """
         from sampan.compose.load.files import ProjectFileOptions
 
         choices = ProjectFileOptions(**self._read_file_choices())
@@ -67,6 +70,7 @@ class ComposeContext:
         return self.variables.get(name, "").lower() in TRUE_VALUES
 
     def _read_file_choices(self) -> dict[str, Any]:
+        """Return the arguments for ProjectFileOptions; `--workdir` is a fallback directory."""
         return {
             "files": self.flags.get_list("file"),
             "project_directory": self.flags.get_text("project-directory")
@@ -107,8 +111,8 @@ class ComposeContext:
     ) -> Project:
         """Load the project with the named services, by default with their dependencies.
 
-        The result is cached, and warnings are printed once. Raises SampanError if the Compose files
-        are missing or invalid.
+        The result is cached, and warnings are printed once. In compatibility mode, names are
+        separated by `_`. Raises SampanError if the Compose files are missing or invalid.
         """
         from sampan.compose.load.load import load_project
         from sampan.compose.model.label_checks import list_deploy_warnings
@@ -146,7 +150,7 @@ class ComposeContext:
             raise
 
     def _get_explicit_name(self) -> str:
-        """Return the project name from the flag or COMPOSE_PROJECT_NAME, or ""."""
+        """Return the lowercased project name from the flag or COMPOSE_PROJECT_NAME, or ""."""
         name = self.flags.get_text("project-name")
         return (name or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
@@ -174,7 +178,11 @@ class ComposeContext:
         return max(limit, 0)
 
     def should_use_colour(self, fd: int) -> bool:
-        """Return whether escape sequences may be written to a descriptor."""
+        """Return whether escape sequences may be written to a descriptor.
+
+        `--ansi` or COMPOSE_ANSI can say `always` or `never`. Otherwise it must be a terminal,
+        without `--no-ansi` or NO_COLOR.
+        """
 
         mode = self.flags.get_text("ansi")
         if not self.flags.is_set("ansi"):
@@ -186,7 +194,10 @@ class ComposeContext:
         return os.isatty(fd)
 
     def open_display(self, title: str = "Running") -> StepDisplay:
-        """Return a context manager that shows progress, by default on standard error."""
+        """Return a context manager that shows progress, by default on standard error.
+
+        COMPOSE_STATUS_STDOUT selects stdout. Raises Exit for an unknown progress mode.
+        """
         from sampan.cli.commands.compose.display import make_display
 
         use_stdout = self.environment.get("COMPOSE_STATUS_STDOUT", "").lower() in TRUE_VALUES
@@ -211,6 +222,7 @@ class ComposeContext:
             self._log("debug", text)
 
     def _log(self, level: str, text: str) -> None:
+        """Write a `time="..." level=... msg="..."` line to stderr, with the time in UTC."""
         timestamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         quoted = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
         self.cli.err(f'time="{timestamp}" level={level} msg="{quoted}"\n')

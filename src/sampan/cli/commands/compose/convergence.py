@@ -70,7 +70,11 @@ def should_remove_orphans(context: ComposeContext, flags: Flags) -> bool:
 
 
 def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str]) -> UpOptions:
-    """Convert the flags to UpOptions. Raises Exit for conflicting or invalid flags."""
+    """Convert the flags to UpOptions. Raises Exit for conflicting or invalid flags.
+
+    `--renew-anon-volumes` forces recreation, `--atomic` implies `--rolling`, and `--yes` allows
+    volumes to be recreated.
+    """
     if flags.get_bool("force-recreate") and flags.get_bool("no-recreate"):
         raise Exit(1, "--force-recreate and --no-recreate are incompatible")
     renew_volumes = flags.get_bool("renew-anon-volumes")
@@ -132,7 +136,10 @@ def make_convergence(
     options: UpOptions,
     flags: Flags,
 ) -> Convergence:
-    """Create the object that brings a project's containers to their desired state."""
+    """Create the object that brings a project's containers to their desired state.
+
+    Checks the project's container names first. The quiet flags silence pulls and builds.
+    """
     from sampan.cli.commands.compose.image_provider import CliImages
 
     check_container_names(project)
@@ -150,7 +157,10 @@ def converge(
     options: UpOptions,
     flags: Flags,
 ) -> PlanExecutor:
-    """Plan and apply the desired state, and return the Apply, which tracks the containers."""
+    """Fetch the images, plan, print warnings, apply the plan, and return its executor.
+
+    The executor tracks the containers.
+    """
     apply, plan = make_convergence(context, project, display, options, flags).plan()
     print_warnings(context, plan)
     apply.run(plan)
@@ -158,7 +168,10 @@ def converge(
 
 
 def print_dry_run(context: ComposeContext, project: Project, options: UpOptions) -> int:
-    """Print the plan without changing anything; return 0 if there is nothing to do, else 2."""
+    """Print the plan without changing anything; return 0 if there is nothing to do, else 2.
+
+    Also prints the downtime forecast, the scheduled jobs to create, and the warnings.
+    """
     with context.open_display() as display:
         preview = make_convergence(context, project, display, options, Flags(())).plan_dry_run()
     for action in (*preview.images, *preview.plan.actions):

@@ -80,6 +80,7 @@ class JsonProgress(PlainProgress):
     """One JSON object for each event."""
 
     def _format(self, event: StepEvent) -> str:
+        """Return `{"id", "status"}` as JSON, plus `text` for a detail and `error` for a failure."""
         document: dict[str, object] = {"id": event.subject, "status": event.text}
         if event.detail:
             document["text"] = event.detail
@@ -145,6 +146,7 @@ class TerminalProgress(StepDisplay):
             self._draw()
 
     def _draw(self) -> None:
+        """Redraw the block in place and advance the spinner, unless suspended or empty."""
         with self._lock:
             if self._paused or not self._rows:
                 return
@@ -157,6 +159,10 @@ class TerminalProgress(StepDisplay):
             self._frame += 1
 
     def _format_lines(self) -> list[str]:
+        """Return the header with the done count, and one line per subject.
+
+        If they do not fit, working rows come first, then the latest finished ones.
+        """
         done = sum(row.event.phase is not StepPhase.WORKING for row in self._rows.values())
         header = f"[+] {self._title} {done}/{len(self._rows)}"
         if done == len(self._rows):
@@ -170,6 +176,7 @@ class TerminalProgress(StepDisplay):
         return [header, *(self._format_line(subject, row, width) for subject, row in visible)]
 
     def _format_line(self, subject: str, row: _Row, width: int) -> str:
+        """Return a coloured row: symbol or spinner, subject, truncated status and elapsed time."""
         event = row.event
         symbol, colour = PHASE_SYMBOLS.get(
             event.phase, (SPINNER[self._frame % len(SPINNER)], YELLOW)
@@ -188,7 +195,10 @@ class TerminalProgress(StepDisplay):
 
 
 def make_display(mode: str, title: str, out: TextIO, *, coloured: bool) -> StepDisplay:
-    """Return the display for a `--progress` value. Raises Exit for an unknown one."""
+    """Return the display for a `--progress` value. Raises Exit for an unknown one.
+
+    "auto" means "tty" on a terminal, else "plain". Without `coloured`, both are plain.
+    """
     if mode in {"auto", ""}:
         mode = "tty" if coloured and out.isatty() else "plain"
     if mode == "tty" and coloured:

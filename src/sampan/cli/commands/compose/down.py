@@ -58,7 +58,10 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
 
 
 def _remove_jobs(context: ComposeContext, project: Project | None, options: DownOptions) -> None:
-    """Remove the scheduled jobs that `down` covers, first, so that they start nothing new."""
+    """Remove the scheduled jobs that `down` covers, first, so that they start nothing new.
+
+    With `remove_orphans`, jobs that the project no longer defines are removed too.
+    """
     may_have_jobs = project is None or any(
         service.schedule for service in project.get_all_services().values()
     )

@@ -28,6 +28,7 @@ def _list_public_attributes(event: Event) -> dict[str, str]:
 
 
 def _format_json(event: Event) -> str:
+    """Return an event as JSON with action, attributes, id, service, time (UTC) and type."""
     actor = event.get("Actor") or {}
     attributes = actor.get("Attributes") or {}
     nanos = int(event.get("timeNano") or 0)
@@ -46,6 +47,7 @@ def _format_json(event: Event) -> str:
 
 
 def _format_line(event: Event) -> str:
+    """Return `TIME container ACTION ID (key=value, ...)`, with local time in microseconds."""
     nanos = int(event.get("timeNano") or 0)
     timestamp = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(nanos // NANOS))
     container_id = (event.get("Actor") or {}).get("ID", "")
@@ -63,6 +65,7 @@ def _is_selected(event: Event, names: list[str]) -> bool:
 
 
 def run_compose_events(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """Stream the container events of the named services, by default all, except one-offs."""
     from sampan.cli.commands.system.events import read_time_query
 
     check_services(context, names)

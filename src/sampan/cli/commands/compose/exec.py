@@ -12,7 +12,11 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_compose_exec(context: ComposeContext, flags: Flags, args: list[str]) -> int:
-    """Run a command in a service's container, and return its exit status, or 0 on detach."""
+    """Run a command in a service's container, and return its exit status, or 0 on detach.
+
+    A TTY is allocated if stdin and stdout are terminals, unless -T or -d is set. `-e NAME` takes
+    its value from the environment or `.env`.
+    """
     service, *command = args
     container = get_running_container(context, service, flags.get_int("index"))
     detach = flags.get_bool("detach")
@@ -29,7 +33,11 @@ def run_compose_exec(context: ComposeContext, flags: Flags, args: list[str]) -> 
 
 
 def run_compose_attach(context: ComposeContext, flags: Flags, args: list[str]) -> int:
-    """Attach to a service's container, and return its exit status, or 0 on detach."""
+    """Attach to a service's container, and return its exit status, or 0 on detach.
+
+    Signals are forwarded only without a TTY. Raises Exit if the container is interactive with a TTY
+    and stdin is not a terminal.
+    """
 
     container = get_running_container(context, args[0], flags.get_int("index"))
     client = context.cli.client

@@ -82,7 +82,12 @@ class AttachedUp:
         self._exit_code_from_status: int | None = None  # None until that service exits
 
     def _list_attached_services(self) -> set[str]:
-        """Return the services whose output is shown."""
+        """Return the services whose output is shown.
+
+        These are the --attach services, else the named ones, else all; --attach-dependencies
+        selects all. --no-attach is removed, and so is `attach: false` unless --attach names the
+        service.
+        """
         services = self._project.services
         selected = set(self._flags.get_list("attach")) or self._named_services or set(services)
         if self._flags.get_bool("attach-dependencies"):
@@ -121,7 +126,10 @@ class AttachedUp:
         return self._status if self._exit_code_from_status is None else self._exit_code_from_status
 
     def _attach_and_start(self, apply: PlanExecutor, plan: ProjectPlan) -> None:
-        """Attach to the containers, start them, and wait until they exit."""
+        """Attach to the containers, start them, and wait until they exit.
+
+        Runs only the plan's starts and resumes, prints hook output, and starts the --watch watcher.
+        """
         members = [m for replicas in apply.containers.group_by_service().values() for m in replicas]
         members = [member for member in members if member.service in self._project.services]
         self._short_names = {
@@ -144,7 +152,10 @@ class AttachedUp:
         self._join_readers()
 
     def _attach(self, members: Iterable[AwaitedContainer]) -> None:
-        """Start printing the output of those containers whose services are shown."""
+        """Start printing the output of those containers whose services are shown.
+
+        Prints "Attaching to ..." first. With --timestamps, follows the logs instead of attaching.
+        """
         attached = [member for member in members if member.service in self._attached_services]
         names = self._short_names
         self._printer.register(names[member.id] for member in attached)
@@ -161,6 +172,7 @@ class AttachedUp:
             self._start_output_thread(member.id, names[member.id], lines)
 
     def _print_hook_line(self, container: str, line: str) -> None:
+        """Print a hook's output line under the prefix `SHORT_NAME ->`."""
         self._printer.print_line(f"{self._short_names.get(container, container[:12])} ->", line)
 
     def _start_output_thread(
@@ -175,6 +187,7 @@ class AttachedUp:
         self._readers[container] = OutputThread(copy)
 
     def _follow_log(self, container: str, name: str, *, since: str) -> None:
+        """Start and record a thread that follows the container's log from `since`."""
         query = make_logs_query(
             follow=True, since=since, timestamps=self._flags.get_bool("timestamps")
         )
@@ -210,7 +223,11 @@ class AttachedUp:
                 return
 
     def _handle_start(self, event: ContainerChange) -> None:
-        """Track a container that has started, and follow its log if no thread does yet."""
+        """Track a container that has started, and follow its log if no thread does yet.
+
+        Ignores services outside the project, and a start for which it attached beforehand. The log
+        resumes at the container's last exit.
+        """
         if event.service not in self._project.services:
             return
         if event.container in self._pending_starts:
@@ -228,7 +245,11 @@ class AttachedUp:
             self._follow_log(event.container, name, since=since)
 
     def _handle_exit(self, event: ContainerChange) -> bool:
-        """Report a container's exit, and return whether it aborts the command."""
+        """Report a container's exit, and return whether it aborts the command.
+
+        The exit time is always recorded, but only watched containers are reported. A container that
+        will restart remains watched, and never aborts the command.
+        """
         self._exit_times[event.container] = event.moment
         if event.container not in self._running:
             return False
@@ -255,7 +276,10 @@ class AttachedUp:
                 self._context.err(f"{diagnosis}\n")
 
     def _abort_if_requested(self, event: ContainerChange) -> bool:
-        """Stop the project if an `--abort-on` flag applies to this exit; return whether it did."""
+        """Stop the project if an `--abort-on` flag applies to this exit; return whether it did.
+
+        --exit-code-from implies an abort. Also records the command's exit status.
+        """
         exit_code_service = self._flags.get_text("exit-code-from")
         only_on_failure = self._flags.get_bool("abort-on-container-failure")
         if not (
@@ -295,7 +319,7 @@ class AttachedUp:
             reader.join(JOIN_TIMEOUT_S)
 
     def _stop_gracefully(self, text: str) -> None:
-        """Print `text` and stop the project's containers; kill them on Ctrl-C."""
+        """Print `text`, stop the selected containers and report their exits; kill on Ctrl-C."""
         self._context.err(f"{text}\n")
         try:
             self._stop_all()
@@ -318,6 +342,7 @@ class AttachedUp:
                 self._printer.print_status(name, f"exited with code {event.status}")
 
     def _stop_all(self) -> None:
+        """Stop the named services' containers, or else all, in reverse dependency order."""
         containers = self._list_containers_to_stop()
         timeout_s = self._options.apply.stop_timeout_s
         with self._context.open_display("Stopping") as display:
@@ -327,6 +352,7 @@ class AttachedUp:
             operations.run_in_dependency_order(containers, operations.stop, reverse=True)
 
     def _kill_all(self) -> None:
+        """Send SIGKILL, in parallel, to the live containers of the named or else all services."""
         with self._context.open_display("Killing") as display:
             operations = ProjectContainerOperations(self._context.api, display, self._project)
             alive = [
@@ -373,6 +399,7 @@ def start_log_reader(
 
 
 def _receive_chunks(hijacked: Hijacked) -> Iterator[bytes]:
+    """Yield the connection's early data and then the rest; close it at EOF."""
     if hijacked.early:
         yield hijacked.early
     while data := hijacked.stream.recv(CHUNK_BYTES):
@@ -386,6 +413,7 @@ def _raise_interrupt(_signum: int, _frame: FrameType | None) -> None:
 
 
 def _drop_actions(plan: ProjectPlan, *kinds: ActionKind) -> ProjectPlan:
+    """Return a plan with only the actions of other kinds; all other fields are reset."""
     return ProjectPlan(actions=tuple(action for action in plan.actions if action.kind not in kinds))
 
 
@@ -399,4 +427,5 @@ def _select_before_attach(plan: ProjectPlan) -> ProjectPlan:
 
 
 def _keep_actions(plan: ProjectPlan, *kinds: ActionKind) -> ProjectPlan:
+    """Return a plan with only the actions of these kinds; all other fields are reset."""
     return ProjectPlan(actions=tuple(action for action in plan.actions if action.kind in kinds))

@@ -37,7 +37,10 @@ class CliImages(LightRecord, frozen=True):
     quiet_build: bool = False
 
     def pull(self, service: ComposeService, reference: str) -> None:
-        """Pull an image and report the progress under the service's name. Raises SampanError."""
+        """Pull an image and report the progress under the service's name. Raises SampanError.
+
+        For a service that can be built, the failure is shown as a warning, but is still raised.
+        """
         reporter = StepReporter(self.display, service.name, is_compact=True)
         reporter.working("Pulling")
         try:
@@ -51,6 +54,7 @@ class CliImages(LightRecord, frozen=True):
         reporter.done("Pulled")
 
     def _stream_pull(self, service: ComposeService, reference: str) -> None:
+        """Pull for the service's platform; unless quiet, report each layer's status changes."""
         from sampan.cli.commands.images.transfer import request_pull
         from sampan.cli.references import split_reference
 

@@ -48,6 +48,10 @@ class ProjectJobs:
         ]
 
     def _list_jobs(self, *, required: bool) -> Sequence[jobs.JobInfo]:
+        """Fetch the project's jobs; on an error, return [] unless `required`.
+
+        An engine older than API 1.57 counts as the error Unsupported.
+        """
         try:
             if parse_version(self._context.cli.client.get("/version")["ApiVersion"]) < (1, 57):
                 raise Unsupported("this engine is too old for scheduled jobs: they need API 1.57")
@@ -62,8 +66,8 @@ class ProjectJobs:
     def warn_of_other_versions(self, rolled_back_images: Collection[str] = ()) -> None:
         """Warn about jobs whose image is older or newer than the image that the services run.
 
-        `rolled_back_images` are the IDs of images that were rolled back. Engine errors are
-        suppressed, because they would hide the result of the update or rollback.
+        Paused jobs are skipped. `rolled_back_images` are the IDs of images that were rolled back.
+        Engine errors are suppressed, because they would hide the result of the update or rollback.
         """
         with suppress(SampanError, OSError):
             for job in self._list_jobs(required=False):
@@ -157,6 +161,7 @@ class ProjectJobs:
         return jobs.choose_exit_status(run)
 
     def _wait_for_run(self, name: str, run_id: str, condition: str) -> jobs.JobRun:
+        """Wait until the run meets `condition` ("" means its end), and return the run."""
         run = self._call("Wait", jobs.RunSelector(name, run_id, condition), jobs.RunReply).run
         assert run is not None
         return run
@@ -211,8 +216,10 @@ class JobChanges(ProjectJobs):
 
 
 def check_scheduled_job(project: Project, job: ComposeService) -> None:
-    """Validate the schedule, and raise UnsupportedServiceKey for settings that the engine cannot
-    apply.
+    """Validate a job's cron expression and the settings that the engine must apply.
+
+    Raises UnsupportedServiceKey for several schedule entries, or for a secret or config without
+    `file`.
     """
     if len(job.schedule) > 1:
         raise UnsupportedServiceKey(job.name, "triggers.schedule", "can have one entry only")
@@ -226,6 +233,11 @@ def check_scheduled_job(project: Project, job: ComposeService) -> None:
 def _make_spec(
     project: Project, job: ComposeService, containers: Mapping[str, Sequence[str]]
 ) -> jobs.JobSpec:
+    """Build a job's spec from its first schedule entry and its container's create body.
+
+    References to services are resolved with `containers`. The container has no replica number or
+    config hash label, and RUN_HISTORY_LIMIT runs are kept.
+    """
     resolved = resolve_references(job, containers)
     body = make_create_body(project, resolved, CreateInputs(links=containers))
     for key in (labels.NUMBER, labels.CONFIG_HASH):

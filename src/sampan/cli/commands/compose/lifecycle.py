@@ -27,7 +27,7 @@ TIMEOUT_FLAG = Flag("-t, --timeout int", "Specify a shutdown timeout in seconds"
 def _print_dry_run(
     context: ComposeContext, action: str, containers: Sequence[ObservedContainer]
 ) -> int:
-    """Print the containers that `action` would affect, and return the exit status."""
+    """Print the containers that `action` would affect; return 2 if there are any, else 0."""
     for container in containers:
         context.println(f"{action:<8} container {container.name}: it is {container.state}")
     return CHANGES_STATUS if containers else 0
@@ -46,7 +46,10 @@ def _open_operations(
 def _run_pause_or_unpause(
     context: ComposeContext, flags: Flags, names: list[str], *, action: str
 ) -> int:
-    """Pause or unpause the services' containers. `action` is "pause" or "unpause"."""
+    """Pause or unpause the services' containers. `action` is "pause" or "unpause".
+
+    Returns 0. A dry run only lists the containers, and returns 2 if there are any.
+    """
     containers = list_service_containers(context, names, all_states=False)
     if context.dry_run:
         return _print_dry_run(context, action, containers)
@@ -58,6 +61,10 @@ def _run_pause_or_unpause(
 
 
 def run_compose_stop(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    """Stop the services' containers in reverse dependency order, and return 0.
+
+    A dry run only lists the running containers, and returns 2 if there are any.
+    """
     containers = list_service_containers(context, names)
     if context.dry_run:
         return _print_dry_run(
@@ -84,7 +91,9 @@ def _drop_job_runs(
 def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Start the existing containers of the services and their dependencies, except job runs.
 
-    Raises Exit if the project has no containers to start.
+    --wait waits until the selected services are running or healthy. A dry run only lists the
+    containers, and returns 2 if there are any. Raises Exit if the project has no containers to
+    start, or if `names` includes a job.
     """
     project = load_project_or_labels(context, names)
     if not project.services:
@@ -116,7 +125,11 @@ def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -
 
 
 def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    """Restart the services and, unless --no-deps is set, their dependents with `restart: true`."""
+    """Restart the services and, unless --no-deps is set, their dependents with `restart: true`.
+
+    Each container first waits for its `restart: true` dependencies. Job runs are skipped, and
+    naming a job raises Exit. A dry run only lists the containers, and returns 2 if there are any.
+    """
     containers = list_service_containers(context, names)
     project = enable_services(load_project_or_labels(context), names)
     if names:
@@ -163,6 +176,11 @@ def _list_dependents(
 
 
 def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    """Send --signal to the services' running containers, including one-off ones.
+
+    Without names, --remove-orphans covers all of the project's containers. Having none is not an
+    error. A dry run only lists the containers, and returns 2 if there are any.
+    """
     containers: Sequence[ObservedContainer]
     if flags.get_bool("remove-orphans") and not names:
         project_name = context.get_project_name()
@@ -183,7 +201,11 @@ def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) ->
 
 
 def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    """Remove stopped containers, prompting unless --force is set. --stop includes running ones."""
+    """Remove stopped containers, prompting unless --force is set. --stop includes running ones.
+
+    Returns 0, also if there are none or the user declines. A dry run only lists the containers, and
+    returns 2 if there are any.
+    """
     containers = list_service_containers(context, names)
     if not flags.get_bool("stop"):
         containers = [container for container in containers if not container.is_alive]

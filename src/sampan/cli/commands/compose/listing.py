@@ -24,7 +24,10 @@ NONE = "<none>"
 
 
 def _make_image_row(context: ComposeContext, container: ObservedContainer) -> dict[str, Any]:
-    """Describe a container's image as a row of `compose images`."""
+    """Describe a container's image as a row of `compose images`.
+
+    Inspects the image and the container. A missing image has size 0 and no dates.
+    """
     details = context.api.find_image(container.image) or {}
     tags = details.get("RepoTags") or []
     reference = context.api.inspect_container(container.id)["Config"]["Image"]
@@ -43,7 +46,11 @@ def _make_image_row(context: ComposeContext, container: ObservedContainer) -> di
 
 
 def _split_image_name(reference: str, tags: list[str]) -> tuple[str, str]:
-    """Return the repository and tag of `reference`, or of `tags[0]` if `reference` is an ID."""
+    """Return the repository and tag of `reference`, or of `tags[0]` if `reference` is an ID.
+
+    The repository is shortened, and the tag defaults to `latest`. An untagged ID gives `<none>`
+    twice.
+    """
     if reference.startswith("sha256:"):
         reference = tags[0] if tags else ""
     if not reference:
@@ -53,6 +60,10 @@ def _split_image_name(reference: str, tags: list[str]) -> tuple[str, str]:
 
 
 def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """Print the image of each container, including one-off ones, as a table or a JSON array.
+
+    --quiet prints each distinct image ID, in full and without `sha256:`.
+    """
     containers = list_service_containers(context, names, oneoff=True)
     if flags.get_bool("quiet"):
         for image_id in dict.fromkeys(container.image for container in containers):
@@ -101,6 +112,10 @@ def _format_state_counts(members: list[ObservedContainer]) -> str:
 
 
 def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
+    """List the projects that have running containers, or any containers with --all.
+
+    The `name` filter matches substrings. Raises Exit for any other filter.
+    """
     containers = context.api.list_containers([PROJECT], all_states=flags.get_bool("all"))
     rows = _list_projects(map(read_container, containers))
     for key, values in flags.get_filters().items():
@@ -120,6 +135,7 @@ def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> 
 
 
 def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """List the project's volumes; with `names`, only those that the services' containers mount."""
     project = context.find_project()
     volumes = context.api.list_volumes([f"{PROJECT}={context.get_project_name()}"])
     if names:
@@ -168,6 +184,7 @@ VOLUMES = ComposeSubcommand(
 
 
 def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) -> None:
+    """Print one table of the processes in the services' running containers, one-offs included."""
     containers = list_service_containers(context, names, all_states=False, oneoff=True)
     process_lists = gather(
         [partial(context.api.list_processes, container.id) for container in containers],
@@ -188,7 +205,8 @@ def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) ->
 def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Wait for the services' containers, and return the exit status of the last one listed.
 
-    --down-project runs `down` afterwards. Raises Exit if there are no containers.
+    Prints each exit status once all have exited. --down-project runs `down` afterwards. Raises Exit
+    if there are no containers.
     """
     containers = list_service_containers(context, names)
     if not containers:

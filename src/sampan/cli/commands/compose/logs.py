@@ -52,7 +52,10 @@ class ProjectLogFollower:
         )
 
     def _handle_events(self, services: set[str]) -> None:
-        """Handle the starts and exits of the services' containers until none runs."""
+        """Handle the starts and exits of the services' containers until none runs.
+
+        An empty `services` means all. A container that will restart still counts as running.
+        """
         while True:
             if self._running:
                 event = self._monitor.get_next(None)
@@ -87,6 +90,11 @@ class ProjectLogFollower:
 
 
 def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """Print the logs of the services' containers concurrently, each line with a name prefix.
+
+    --follow continues across restarts until no container runs. Without it, a log driver that cannot
+    be read gives a warning, and other errors are raised.
+    """
     from sampan.cli.commands.system.events import read_time_query
 
     containers = list_service_containers(context, names)

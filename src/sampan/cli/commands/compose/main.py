@@ -177,7 +177,8 @@ def _format_help() -> str:
 def _dispatch(context: Context, global_flags: Flags, args: list[str]) -> int:
     """Run the subcommand that `args` names, or print help, and return the exit status.
 
-    Raises FlagError for invalid usage, and Exit for an unsupported subcommand.
+    `--dry-run` may also follow the subcommand. Sets `context.command_name`. Raises FlagError for
+    invalid usage, and Exit for an unsupported subcommand or one that has no dry run.
     """
     if global_flags.get_bool("version"):
         args = ["version"]

@@ -120,7 +120,10 @@ def _read_statuses(flags: Flags) -> list[str]:
 def _list_containers(
     context: ComposeContext, flags: Flags, names: list[str]
 ) -> list[ContainerJson]:
-    """Fetch the containers that `compose ps` shows, sorted by name."""
+    """Fetch the containers that `compose ps` shows, sorted by name.
+
+    Stopped and one-off containers need --all or a status filter. Hook containers are never shown.
+    """
     statuses = _read_statuses(flags)
     check_services(context, names)
     project = context.find_project()
@@ -140,6 +143,11 @@ def _list_containers(
 
 
 def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """List the project's containers; --quiet prints full IDs, and --services service names.
+
+    The default format is the client config's `psFormat`. An ENGINE column appears if a container
+    has that label.
+    """
     items = _list_containers(context, flags, names)
     if flags.get_bool("quiet"):
         for item in items:

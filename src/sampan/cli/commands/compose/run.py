@@ -37,7 +37,11 @@ OVERRIDE_FLAGS = (  # flags that override container settings, which a scheduled 
 
 
 def _read_environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]:
-    """Collect the variables of `--env-from-file` and `--env`."""
+    """Collect the variables of `--env-from-file` and `--env`.
+
+    `--env` takes precedence. A bare NAME takes its value from the environment or `.env`, and is
+    dropped if it is unset.
+    """
     environment: dict[str, str | None] = {}
     files = flags.get_list("env-from-file")
     if files:
@@ -69,7 +73,10 @@ def _should_allocate_tty(flags: Flags) -> bool:
 
 
 def _read_oneoff_options(context: ComposeContext, flags: Flags, args: list[str]) -> OneOffOptions:
-    """Convert the flags and command of `compose run` to a one-off container's settings."""
+    """Convert the flags and command of `compose run` to a one-off container's settings.
+
+    A detached container gets no TTY.
+    """
     detached = flags.get_bool("detach")
     return OneOffOptions(
         command=args,
@@ -114,7 +121,10 @@ class OneOffRun:
         self._service = apply_run_options(service, options, base)
 
     def prepare(self) -> PlanExecutor:
-        """Bring up images, networks, volumes and dependencies, and wait for their conditions."""
+        """Bring up images, networks, volumes and dependencies, and wait for their conditions.
+
+        The service's own containers are not changed, and --no-deps skips the waiting.
+        """
         name = self._service.name
         up_options = read_up_options(self._context, self._flags, [])
         up_options = replace(up_options, plan=replace(up_options.plan, untouched=frozenset({name})))
@@ -135,7 +145,11 @@ class OneOffRun:
         return apply
 
     def create(self) -> str:
-        """Bring up the service's dependencies, create the container, and return its id."""
+        """Bring up the service's dependencies, create the container, and return its id.
+
+        Also prints the engine's warnings, and copies injected secrets and configs into the
+        container.
+        """
         apply = self.prepare()
         slug = os.urandom(SLUG_BYTES).hex()
         name = self._options.name or name_oneoff_container(self._project, self._service, slug)
@@ -188,7 +202,11 @@ class OneOffRun:
 
 
 def run_compose_run(context: ComposeContext, flags: Flags, args: list[str]) -> int:
-    """Run a one-off container or a job, and return its exit status. A dry run returns 2."""
+    """Run a one-off container or a job, and return its exit status. A dry run returns 2.
+
+    --detach prints the container's id and returns 0. Raises Exit if --service-ports is combined
+    with --publish.
+    """
     name, *command = args
     if flags.get_bool("service-ports") and flags.get_list("publish"):
         raise Exit(1, "--service-ports and --publish are incompatible")

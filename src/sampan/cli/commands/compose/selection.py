@@ -11,7 +11,10 @@ from sampan.compose.plan.observe import ObservedContainer, list_containers
 
 
 def check_services(context: ComposeContext, names: Sequence[str]) -> None:
-    """Raise NoSuchService for a name that isn't in the project's files."""
+    """Raise NoSuchService for a name that isn't in the project's files.
+
+    Does nothing if only the project's name is known.
+    """
     project = context.find_project()
     if project is None:
         return
@@ -41,7 +44,11 @@ def list_service_containers(
     all_states: bool = True,
     oneoff: bool = False,
 ) -> list[ObservedContainer]:
-    """Return the project's containers, or those of the named services. Raises NoSuchService."""
+    """Return the project's containers, or those of the named services. Raises NoSuchService.
+
+    Without `names`, a loaded project limits them to its enabled services, so that orphans and job
+    runs are excluded.
+    """
     check_services(context, names)
     project = context.find_project()
     containers = list_containers(

@@ -30,6 +30,7 @@ class ProjectStatsListing(Listing):
         self._projects = projects
 
     def render(self, items: Iterable[Any], format_text: str = "", *, strict: bool = False) -> str:
+        """Render one row of summed samples per project, by name; skip empty readings."""
         samples: dict[str, list[stats.Sample]] = {}
         for reading in filter(lambda row: row.sample, items):
             samples.setdefault(self._projects[reading.container], []).append(reading.sample)
@@ -40,7 +41,10 @@ class ProjectStatsListing(Listing):
 
 
 def sum_samples(samples: list[stats.Sample]) -> stats.Sample:
-    """Return one sample with the summed usage and the highest memory limit."""
+    """Return one sample with the summed usage and the highest memory limit.
+
+    Its CPU fields are chosen so that they compute to the sum of the percentages.
+    """
     limits = [(sample.get("memory_stats") or {}).get("limit") or 0 for sample in samples]
     usage = sum(map(stats.compute_memory_bytes, samples))
     cpu = {"total_usage": sum(map(stats.compute_cpu_percent, samples))}
@@ -62,6 +66,11 @@ def sum_samples(samples: list[stats.Sample]) -> stats.Sample:
 
 
 def run_compose_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    """Show resource usage of the services' containers, or of all projects' containers.
+
+    --aggregate sums them per project. Without containers, prints an empty table, or raises Exit if
+    a service is named. Also raises Exit for a service with --all-projects.
+    """
     if not flags.get_bool("all-projects"):
         containers = list_service_containers(context, names, all_states=flags.get_bool("all"))
     elif names:

@@ -28,8 +28,9 @@ PULL_POLICIES = frozenset({"", "missing", "always"})
 def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Pull the images of the services and their `pre_start` hooks concurrently.
 
-    A failed pull raises an error unless --ignore-pull-failures is set. A dry run returns 2 if any
-    image would be pulled.
+    Each image is pulled once, and skipped services are reported. A failed pull raises an error
+    unless --ignore-pull-failures is set; for a buildable service, a build is suggested first. A dry
+    run returns 2 if any image would be pulled.
     """
     policy = flags.get_text("policy")
     if policy not in PULL_POLICIES:
@@ -71,7 +72,11 @@ def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) ->
 
 
 def _explain_skip(context: ComposeContext, flags: Flags, service: ComposeService) -> str:
-    """Return why the service's image isn't pulled, or "" if it is."""
+    """Return why the service's image isn't pulled, or "" if it is.
+
+    The reasons are no `image`, the policy `never` or `build`, --ignore-buildable, and, with the
+    policy `missing`, a local image whose tag is not `latest`.
+    """
     if not service.image:
         return "- No image to be pulled"
     if service.pull_policy in {"never", "build"}:
@@ -114,7 +119,11 @@ def _pull_service_image(
 
 
 def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    """Push the images of the services that have both `build` and `image`."""
+    """Push the images of the services that have both `build` and `image`.
+
+    Pushes run concurrently. Other services are reported as skipped, as are missing images with
+    --ignore-missing. A dry run pushes nothing.
+    """
     project = context.get_project(
         names, with_dependencies=flags.get_bool("include-deps"), read_env_files=False
     )

@@ -53,6 +53,8 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
     """Bring the project up, attached unless --detach, --wait or --no-start is set.
 
     Returns the exit status. A dry run prints the plan and returns 2 if anything would change.
+    Raises Exit for conflicting flags, a flag that names a service outside the selection, or an
+    empty selection.
     """
     _check_flags(flags)
     options = read_up_options(context, flags, names)
@@ -80,7 +82,10 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
 def _converge_detached(
     context: ComposeContext, flags: Flags, project: Project, options: UpOptions
 ) -> int:
-    """Bring the project to its desired state without attaching, honouring `--wait`."""
+    """Bring the project to its desired state without attaching, honouring `--wait`.
+
+    Prints the executor's warnings afterwards, and returns 0.
+    """
     deployment = Deployment(context, project, options, flags)
     with context.open_display() as display:
         apply, _ = deployment.run(display)
@@ -90,6 +95,10 @@ def _converge_detached(
 
 
 def run_compose_create(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    """Create or recreate the services' containers and resources without starting them.
+
+    A dry run prints the plan and returns 2 if anything would change.
+    """
     options = read_up_options(context, flags, names)
     options = replace(options, plan=replace(options.plan, start=False))
     project = load_scaled_project(context, flags, names)
@@ -147,6 +156,11 @@ CREATE = ComposeSubcommand(run_compose_create, flags=SHARED_FLAGS)
 
 
 def run_compose_scale(context: ComposeContext, flags: Flags, args: list[str]) -> int:
+    """Apply `SERVICE=REPLICAS` counts, and bring up those services and their dependencies.
+
+    A dry run prints the plan and returns 2 if anything would change. Raises Exit for an invalid
+    argument, and NoSuchService for an unknown service.
+    """
     try:
         counts = parse_scale_args(args)
     except Exit as error:

@@ -38,7 +38,7 @@ REMOVE_COMMAND = ("rm", "-rf", "--")
 
 
 def read_ignore_files(project: Project) -> dict[str, str]:
-    """Return the text of each service's .dockerignore."""
+    """Return the text of .dockerignore by service, for the build contexts that have one."""
     ignore_rules = {}
     for service in project.services.values():
         if service.build is None:
@@ -79,7 +79,10 @@ class Watcher:
             raise SampanError(f"watch {error.filename}: {error.strerror}") from error
 
     def run(self) -> None:
-        """React to changes until interrupted; call `start_recording` first. Raises SampanError."""
+        """React to changes until interrupted; call `start_recording` first. Raises SampanError.
+
+        Performs the initial sync first. Changes are batched until DEBOUNCE_S passes without one.
+        """
         assert self._tree is not None
         try:
             with self._tree as tree:
@@ -102,6 +105,7 @@ class Watcher:
             self._context.err(f"{error.message}\n")
 
     def _is_ignored(self, path: Path) -> bool:
+        """Return whether every watch rule ignores the path."""
         return all(rule.is_ignored(path) for rule in self._rules)
 
     def _print(self, text: str) -> None:
@@ -110,7 +114,10 @@ class Watcher:
             self._context.println(text)
 
     def _run_initial_sync(self) -> None:
-        """Copy the files of the rules with `initial_sync` into the running containers."""
+        """Copy the files of the rules with `initial_sync` into the running containers.
+
+        Only sync rules count. `x-initialSync` works too, with a deprecation warning.
+        """
         for rule in self._rules:
             is_legacy = bool(rule.rule.extensions.get(LEGACY_INITIAL_SYNC_KEY))
             if is_legacy:
@@ -214,6 +221,7 @@ class Watcher:
 def _build_and_start(
     context: ComposeContext, project: Project, names: list[str], title: str
 ) -> None:
+    """Build the project's images and converge its containers, with progress under `title`."""
     options = read_up_options(context, Flags(SHARED_FLAGS), names)
     options = replace(options, images=ImagePlanOptions(build=True))
     with context.open_display(title) as display:
@@ -229,7 +237,10 @@ def _list_files(rule: ServiceWatchRule) -> list[Path]:
 
 
 def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:
-    """Yield a tar archive with each local file under its mapped container path."""
+    """Yield a tar archive with each local file under its mapped container path.
+
+    Entries belong to root. A directory is added without its content.
+    """
     from sampan.cli.tarwriter import END_OF_ARCHIVE, Packer
 
     packer = Packer(owner=(0, 0))
@@ -240,6 +251,7 @@ def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:
 
 
 def run_compose_watch(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """Build and start the services unless --no-up, then react to changes until interrupted."""
     project = context.get_project(names)
     watcher = Watcher(
         context, project, quiet=flags.get_bool("quiet"), prune=flags.get_bool("prune")

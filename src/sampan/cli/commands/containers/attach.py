@@ -21,7 +21,11 @@ def _check_running(inspected: dict[str, Any]) -> None:
 
 
 def run_attach(context: Context, flags: Flags, names: list[str]) -> int:
-    """Attach to the container, and return its exit status, or 1 if the user detaches."""
+    """Attach to the container, and return its exit status, or 1 if the user detaches.
+
+    Signals are forwarded only without a TTY. Raises Exit if the container is stopped, paused or
+    restarting, or if it needs a terminal and stdin is not one.
+    """
     client = context.client
     name = names[0]
     exit_wait = ExitWait(client, name, condition="")

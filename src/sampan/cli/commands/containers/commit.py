@@ -7,6 +7,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_commit(context: Context, flags: Flags, args: list[str]) -> None:
+    """Commit a container as an image, by default tagged `latest` if named, and print its ID.
+
+    Raises Exit for a digest reference.
+    """
     query = [
         ("author", flags.get_text("author")),
         ("comment", flags.get_text("message")),

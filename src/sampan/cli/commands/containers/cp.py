@@ -32,6 +32,7 @@ class _ResponseReader:
         self._buffer = b""
 
     def read(self, size: int, /) -> bytes:
+        """Return at most `size` bytes from the current chunk, or b"" at the end."""
         if not self._buffer:
             self._buffer = next(self._chunks, b"")
         part = self._buffer[:size]
@@ -52,6 +53,7 @@ def _stat_container_path(context: Context, container: str, path: str) -> Contain
 
 
 def _resolve_link(path: str, link_target: str) -> str:
+    """Return a symlink's target; a relative one is resolved against the link's directory."""
     if link_target.startswith("/"):
         return link_target
     return posixpath.normpath(posixpath.join(posixpath.dirname(path), link_target))
@@ -60,7 +62,11 @@ def _resolve_link(path: str, link_target: str) -> str:
 def _copy_from_container(
     context: Context, flags: Flags, container: str, container_path: str, local_path: str
 ) -> int:
-    """Copy a container path to a local path, or as a tar archive to stdout for "-"."""
+    """Copy a container path to a local path, or as a tar archive to stdout for "-".
+
+    --follow-link resolves one symlink, and --archive keeps the owners. Returns 0. Raises Exit for
+    an invalid destination.
+    """
     path = container_path
     rename = ""
     if flags.get_bool("follow-link"):
@@ -85,7 +91,10 @@ def _copy_from_container(
 def _unpack(
     response: Response, source: CopySource, target: CopyTarget, *, keep_owner: bool
 ) -> None:
-    """Extract the archive in the target's directory. No member can escape that directory."""
+    """Extract the archive in the target's directory. No member can escape that directory.
+
+    The root is renamed as `plan_copy` says. Without `keep_owner`, files belong to the current user.
+    """
     from pathlib import Path
 
     import msgspec
@@ -182,6 +191,10 @@ def _print_success(context: Context, flags: Flags, target: str) -> None:
 
 
 def run_cp(context: Context, flags: Flags, args: list[str]) -> int:
+    """Copy between a container and a local path or a tar stream, and return 0.
+
+    Raises Exit for an empty argument, or unless exactly one argument names a container.
+    """
     source, target = args
     if not source or not target:
         raise Exit(1, "source or destination can not be empty")

@@ -20,7 +20,10 @@ GO_MODE_SYMLINK = 1 << 27
 
 
 def split_spec(text: str) -> tuple[str, str]:
-    """Split `CONTAINER:PATH`; the container is "" for a local path."""
+    """Split `CONTAINER:PATH`; the container is "" for a local path.
+
+    A path is local if it starts with `/` or `.`, or has no colon.
+    """
     if text.startswith(("/", ".")) or ":" not in text:
         return "", text
     container, _, path = text.partition(":")
@@ -79,7 +82,11 @@ def plan_copy(source: CopySource, target: CopyTarget) -> tuple[str, str]:
 
 
 def rename_root(name: str, base: str, new_root: str) -> str:
-    """Return a member's name with the root `base` replaced by `new_root`."""
+    """Return a member's name with the root `base` replaced by `new_root`.
+
+    With the base ".", every name moves below `new_root`. A name outside `base` is kept. Trailing
+    slashes are dropped.
+    """
     name = name.rstrip("/")
     if base == ".":
         inner = name.removeprefix("./")
@@ -92,7 +99,10 @@ def rename_root(name: str, base: str, new_root: str) -> str:
 
 
 def stat_local_target(path: str) -> CopyTarget:
-    """Stat a local destination. Raises Exit if its parent directory is missing or inaccessible."""
+    """Stat a local destination. Raises Exit if its parent directory is missing or inaccessible.
+
+    Follows symlinks, and makes the path absolute.
+    """
     absolute = os.path.abspath(path) + ("/" if is_written_as_directory(path) else "")
     try:
         path_stat = os.stat(absolute)

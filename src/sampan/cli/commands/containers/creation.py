@@ -34,7 +34,10 @@ def make_usage_error(context: Context, error: SampanError, status: int = BAD_FLA
 
 
 def make_create_body(context: Context, flags: Flags, args: list[str]) -> dict[str, object]:
-    """Return the create request for the flags, image and command. Raises Exit(125)."""
+    """Return the create request for the flags, image and command. Raises Exit(125).
+
+    Also validates --pull, and adds the client config's proxy variables.
+    """
     from sampan.cli.runflags.body import make_body
 
     try:
@@ -89,7 +92,10 @@ class CidFile:
 
 
 def _pull_image(context: Context, flags: Flags, image: str, *, is_missing: bool) -> None:
-    """Pull the image, printing progress to stderr unless --quiet is set."""
+    """Pull the image, printing progress to stderr unless --quiet is set.
+
+    With `is_missing`, first prints "Unable to find image ... locally".
+    """
     from sampan.cli.commands.images.transfer import request_pull
     from sampan.cli.progress import show_progress
 
@@ -123,9 +129,10 @@ def create_container(
 ) -> str:
     """Create the container, pulling its image according to --pull, and return its ID.
 
-    Prints the engine's warnings and writes the --cidfile. With --use-api-socket, modifies `body`
-    and copies the user's registry credentials into the container. `post` replaces the create
-    request and receives the same query.
+    An image ID is never pulled. Raises if the engine does not support an access label. Prints the
+    engine's warnings and writes the --cidfile. With --use-api-socket, modifies `body` and copies
+    the user's registry credentials into the container. `post` replaces the create request and
+    receives the same query.
     """
     reference = _parse_image(image)
     if labels := body.get("Labels"):

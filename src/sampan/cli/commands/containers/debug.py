@@ -12,7 +12,11 @@ from sampan.wire.extensions import features
 
 
 def run_debug(context: Context, flags: Flags, args: list[str]) -> int:
-    """Run a debug shell or command, and return its exit status, or 1 if the user detaches."""
+    """Run a debug shell or command, and return its exit status, or 1 if the user detaches.
+
+    A TTY is used if stdin and stdout are terminals. Prints the engine's warnings. Raises
+    EngineTooOld if the engine does not support `debug`.
+    """
     name, *command = args
     client = context.client
     client.require(features.DEBUG, "debug")

@@ -23,7 +23,9 @@ def _read_environment(flags: Flags) -> list[str] | None:
 def run_process(client: Client, container: str, flags: Flags, request: dict[str, object]) -> int:
     """Run an exec process in the container, and return its exit status.
 
-    With --detach, returns 0 without waiting. Raises Detached if the user types the detach keys.
+    `request` has `Cmd`, `Env`, `Tty` and optionally `DetachKeys`; the other settings come from
+    `flags`. With --detach, returns 0 without waiting. Raises Detached if the user types the detach
+    keys.
     """
     detach = flags.get_bool("detach")
     tty = bool(request["Tty"])
@@ -52,7 +54,10 @@ def run_process(client: Client, container: str, flags: Flags, request: dict[str,
 
 
 def run_exec(context: Context, flags: Flags, args: list[str]) -> int:
-    """Run a command in a container, and return its exit status, or 1 if the user detaches."""
+    """Run a command in a container, and return its exit status, or 1 if the user detaches.
+
+    Raises Exit for `-it` without a terminal on stdin.
+    """
     name, *command = args
     detach_keys = flags.get_text("detach-keys") or context.config.get_string("detachKeys")
     env = _read_environment(flags)

@@ -20,7 +20,11 @@ def container_path(name: str, suffix: str = "") -> str:
 def _make_post_handler(
     suffix: str, *, parallel: bool = False
 ) -> Callable[[Context, Flags, list[str]], int]:
-    """Return a handler that POSTs `suffix` for each container, passing --signal and --timeout."""
+    """Return a handler that POSTs `suffix` for each container, passing --signal and --timeout.
+
+    The handler prints each name or error, and returns 1 if any request fails. It raises Exit if
+    both --timeout and --time are set.
+    """
 
     def run(context: Context, flags: Flags, names: list[str]) -> int:
         if flags.is_set("timeout") and flags.is_set("time"):
@@ -41,7 +45,10 @@ def _make_post_handler(
 
 
 def run_rm(context: Context, flags: Flags, names: list[str]) -> int:
-    """Remove the containers, and return 1 if any removal fails. --force ignores missing ones."""
+    """Remove the containers, and return 1 if any removal fails. --force ignores missing ones.
+
+    Prints each removed name, and each error.
+    """
     force = flags.get_bool("force")
     query = [
         (parameter, "1")
@@ -62,6 +69,7 @@ def run_rm(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def run_rename(context: Context, _flags: Flags, names: list[str]) -> int:
+    """Rename a container silently; print an engine error and return 1 on failure."""
     old, new = names
     try:
         context.client.post(container_path(old, "/rename"), [("name", new)])

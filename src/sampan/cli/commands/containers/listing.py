@@ -41,7 +41,10 @@ def _format_names(item: Item, *, no_trunc: bool) -> str:
 
 
 def _format_image(item: Item, *, no_trunc: bool) -> str:
-    """Format a container's image for `ps`, shortened unless `no_trunc`."""
+    """Format a container's image for `ps`, shortened unless `no_trunc`.
+
+    An ID is shortened. A name loses its digest and the `docker.io/` and `library/` prefixes.
+    """
     image = str(item.get("Image") or "")
     if not image:
         return "<no image>"
@@ -54,6 +57,7 @@ def _format_image(item: Item, *, no_trunc: bool) -> str:
 
 
 def format_command(item: Item, *, no_trunc: bool) -> str:
+    """Return the container's command in quotes, cut to COMMAND_WIDTH unless `no_trunc`."""
     command = str(item.get("Command") or "")
     return encode(command if no_trunc else shorten(command, COMMAND_WIDTH))
 
@@ -75,6 +79,7 @@ def _get_health_status(item: Item) -> str:
 
 
 def format_mounts(item: Item, *, no_trunc: bool) -> str:
+    """Join volume names and bind sources with commas, each shortened unless `no_trunc`."""
     names = [
         str(mount.get("Name") or mount.get("Source") or "") for mount in item.get("Mounts") or ()
     ]
@@ -86,6 +91,7 @@ def count_local_volumes(item: Item) -> str:
 
 
 def format_networks(item: Item) -> str:
+    """Join the sorted names of the container's networks with commas."""
     settings = item.get("NetworkSettings") or {}
     return ",".join(sorted(settings.get("Networks") or {}))
 
@@ -130,7 +136,10 @@ def format_ports(ports: list[Item]) -> str:
 
 
 def _get_platform(item: Item, *, as_json: bool) -> object:
-    """Return a container's platform: the raw object if `as_json`, else "os/arch"."""
+    """Return a container's platform: the raw object if `as_json`, else "os/arch[/variant]".
+
+    Returns None if it is unknown.
+    """
     platform = (item.get("ImageManifestDescriptor") or {}).get("platform")
     if as_json or not platform:
         return platform
@@ -179,6 +188,10 @@ def make_listing(*, no_trunc: bool, with_size: bool = False, as_json: bool = Fal
 
 
 def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List containers; the default format is the client config's `psFormat`.
+
+    --quiet overrides --format. Sizes are requested for --size, or if the template uses them.
+    """
     format_text = flags.get_text("format")
     quiet = flags.get_bool("quiet")
     with_size = flags.get_bool("size")

@@ -9,6 +9,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
+    """Copy a container's log to stdout and stderr; --previous shows its previous run.
+
+    Raises InvalidArgument for an invalid --since or --until.
+    """
     if flags.get_bool("previous"):
         from sampan.cli.commands.recorder.history import print_previous_logs
 

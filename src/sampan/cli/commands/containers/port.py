@@ -14,6 +14,10 @@ def _make_sort_key(port: str) -> tuple[int, str]:
 
 
 def run_port(context: Context, _flags: Flags, args: list[str]) -> None:
+    """Print all port mappings by port, or the host addresses of one port (default tcp).
+
+    Raises Exit if that port is invalid or not published.
+    """
     inspected = context.client.get(container_path(args[0], "/json"))
     ports = inspected["NetworkSettings"].get("Ports") or {}
     if len(args) > 1:

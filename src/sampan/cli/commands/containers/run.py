@@ -40,7 +40,10 @@ _NOT_EXECUTABLE_MESSAGES = ("permission denied", "is a directory")
 
 
 def choose_start_status(message: str) -> int:
-    """Return the exit status that a shell would give for this failure to start."""
+    """Return the exit status that a shell would give for this failure to start.
+
+    That is 127 if the program is not found, 126 if it is not executable, else 125.
+    """
     if any(text in message for text in _NOT_FOUND_MESSAGES):
         return NOT_FOUND_STATUS
     if any(text in message for text in _NOT_EXECUTABLE_MESSAGES):
@@ -60,6 +63,7 @@ def _prepare_terminal(flags: Flags, body: dict[str, Any]) -> None:
 
 
 def _make_start_error(context: Context, error: SampanError) -> Exit:
+    """Return an Exit with status 125, 126 or 127 for a failed start, with the --help hint."""
     return make_usage_error(context, error, choose_start_status(error.message))
 
 
@@ -87,7 +91,11 @@ class _FirstRequest:
         )
 
     def post(self, query: list[tuple[str, str]]) -> Any:
-        """Create the container, by `/sampan/run` if possible, and return the response."""
+        """Create the container, by `/sampan/run` if possible, and return the response.
+
+        Falls back to `/containers/create` if the engine does not have that route, and from then on.
+        Sets `single_request` if the route is used.
+        """
         if not self._use_separate_requests:
             try:
                 return self._post_single_request(query)
@@ -149,7 +157,11 @@ def _follow_single_request(
     container: str,
     single_request: SingleRequestRun,
 ) -> int:
-    """Await a container's start, stay attached unless `--detach`; return the status."""
+    """Await a container's start, stay attached unless `--detach`; return the status.
+
+    Forwards signals with --sig-proxy, prints the ID unless output is attached, and always closes
+    the connection. Raises Exit with status 125, 126 or 127 if the start fails.
+    """
     try:
         if flags.get_bool("sig-proxy") and not flags.get_bool("detach"):
             single_request.forward_signals(container)
@@ -174,7 +186,9 @@ def _follow_single_request(
 def _attach_and_start(context: Context, flags: Flags, body: dict[str, Any], container: str) -> int:
     """Run a created container with separate attach, wait and start requests.
 
-    Returns its exit status. Raises Detached after the start if --detach is set.
+    Returns its exit status. Prints the ID unless output is attached. Raises Detached after the
+    start if --detach is set, and Exit with status 125, 126 or 127 if the start fails; with --rm,
+    only after the removal.
     """
     from sampan.cli.attachment import Detached, attach_and_wait
 

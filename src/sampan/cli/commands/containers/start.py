@@ -9,7 +9,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _start_all(context: Context, names: list[str]) -> int:
-    """Start each container and print its name or the error; return 1 if any start fails."""
+    """Start each container and print its name or the error; return 1 if any start fails.
+
+    A last error line lists the containers that failed.
+    """
     failed: list[str] = []
     for name in names:
         try:
@@ -50,6 +53,11 @@ def _start_attached(context: Context, flags: Flags, name: str) -> int:
 
 
 def run_start(context: Context, flags: Flags, names: list[str]) -> int:
+    """Start the containers, and return 1 if any start fails.
+
+    With --attach or --interactive, returns the container's exit status, and raises Exit for more
+    than one container.
+    """
     if flags.get_bool("attach") or flags.get_bool("interactive"):
         if len(names) > 1:
             raise Exit(1, "you cannot start and attach multiple containers at once")

@@ -56,6 +56,7 @@ def compute_memory_bytes(sample: Sample) -> int:
 
 
 def _format_network_io(sample: Sample) -> str:
+    """Return "received / sent", summed over all interfaces."""
     networks = (sample.get("networks") or {}).values()
     received = sum(network["rx_bytes"] for network in networks)
     return (
@@ -64,6 +65,7 @@ def _format_network_io(sample: Sample) -> str:
 
 
 def _format_block_io(sample: Sample) -> str:
+    """Return "read / written", summed over all devices."""
     entries = (sample.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
     read = sum(entry["value"] for entry in entries if entry["op"].lower() == "read")
     written = sum(entry["value"] for entry in entries if entry["op"].lower() == "write")
@@ -71,6 +73,7 @@ def _format_block_io(sample: Sample) -> str:
 
 
 def _format_memory_percent(sample: Sample) -> str:
+    """Return the memory usage as a share of the limit, such as "1.25%"; 0 without a limit."""
     limit = (sample.get("memory_stats") or {}).get("limit") or 0
     return f"{compute_memory_bytes(sample) / limit * 100 if limit else 0:.2f}%"
 
@@ -170,7 +173,12 @@ def _print_once(context: Context, names: list[str], listing: Listing, format_tex
 
 
 def _print_live(context: Context, names: list[str], listing: Listing, flags: Flags) -> int:
-    """Redraw the containers' stats until interrupted or all named containers' streams close."""
+    """Redraw the containers' stats until interrupted or all named containers' streams close.
+
+    Without `names`, the containers are listed again at each redraw, and failures are ignored. With
+    `names`, the first failure is raised. The first draw waits up to FIRST_SAMPLE_TIMEOUT_S for
+    samples.
+    """
     format_text = flags.get_text("format") or context.config.get_string("statsFormat")
     readings: dict[str, StatsReading] = {}
     deadline = time.monotonic() + FIRST_SAMPLE_TIMEOUT_S
@@ -192,6 +200,7 @@ def _print_live(context: Context, names: list[str], listing: Listing, flags: Fla
 
 
 def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
+    """Show containers' resource usage, or chart the recorded usage with --since or --until."""
     if flags.get_text("since") or flags.get_text("until"):
         from sampan.cli.commands.recorder.history import print_charts
 
@@ -200,6 +209,10 @@ def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def print_stats(context: Context, flags: Flags, names: list[str], listing: Listing) -> int:
+    """Show the stats live, or once with --no-stream; no `names` means all running containers.
+
+    --all adds the stopped ones. The default format is the client config's `statsFormat`.
+    """
     format_text = flags.get_text("format") or context.config.get_string("statsFormat")
     if flags.get_bool("no-stream"):
         containers = names or _list_container_ids(context, include_stopped=flags.get_bool("all"))

@@ -13,11 +13,13 @@ TOP_MIN_WIDTH = 20
 
 
 def run_diff(context: Context, _flags: Flags, names: list[str]) -> None:
+    """Print each changed path of a container, prefixed with C, A or D."""
     for change in context.client.get(container_path(names[0], "/changes")) or ():
         context.out(f"{_CHANGE_KINDS[change['Kind']]} {change['Path']}\n")
 
 
 def run_top(context: Context, _flags: Flags, args: list[str]) -> None:
+    """Print a container's processes as a table; further arguments are passed to `ps`."""
     name, *options = args
     query = [("ps_args", " ".join(options))] if options else []
     process_list = context.client.get(container_path(name, "/top"), query)
@@ -26,6 +28,10 @@ def run_top(context: Context, _flags: Flags, args: list[str]) -> None:
 
 
 def run_export(context: Context, flags: Flags, names: list[str]) -> None:
+    """Write a container's file system as a tar archive to --output or stdout.
+
+    Raises Exit if the archive would go to a terminal.
+    """
     from sampan.cli.archive import save_body
 
     target = flags.get_text("output")

@@ -42,7 +42,11 @@ STRING_FIELDS = {"cpuset-cpus": "CpusetCpus", "cpuset-mems": "CpusetMems"}
 
 
 def run_update(context: Context, flags: Flags, names: list[str]) -> int:
-    """Change the resource limits and restart policy of existing containers."""
+    """Change the resource limits and restart policy of existing containers.
+
+    Prints each name or error, then the engine's warnings, and returns 1 if any update fails. Raises
+    Exit if no flag is given.
+    """
     declared = [flag.name for flag in UPDATE.flags]
     if not any(flags.is_set(name) for name in declared):
         raise Exit(1, "you must provide one or more flags when using this command")

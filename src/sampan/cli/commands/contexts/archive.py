@@ -64,7 +64,8 @@ def _is_safe_tls_path(name: str) -> bool:
 def run_context_export(context: Context, _flags: Flags, arguments: list[str]) -> None:
     """Write a context and its TLS files to a new file with mode 0600, or to stdout for "-".
 
-    Raises Exit for the default context, an existing file, or output to a terminal.
+    The default file is `NAME.dockercontext`. Raises Exit for the default context, an existing file,
+    or output to a terminal.
     """
     name = arguments[0]
     if name == DEFAULT_CONTEXT:
@@ -88,7 +89,8 @@ def run_context_export(context: Context, _flags: Flags, arguments: list[str]) ->
 def run_context_import(context: Context, _flags: Flags, arguments: list[str]) -> None:
     """Create a context from an exported archive, read from a file or from stdin for "-".
 
-    Raises Exit if the context exists or the archive is unreadable or invalid.
+    Prints its name, and a confirmation to stderr. Raises Exit if the context exists or the archive
+    is unreadable or invalid.
     """
     name, path = arguments
     check_name(name)

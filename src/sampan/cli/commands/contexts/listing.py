@@ -15,7 +15,10 @@ ERROR_WIDTH = 45
 
 
 def _list_rows(context: Context) -> list[dict[str, Any]]:
-    """Return a row for each context, and one with an error if the current one is missing."""
+    """Return a row for each context, and one with an error if the current one is missing.
+
+    "default" is included, and the rows are in natural order of their names.
+    """
     rows = [(DEFAULT_CONTEXT, DEFAULT_DESCRIPTION, context.default_address, "")]
     rows += [
         (stored.name, stored.description, stored.host, "")
@@ -42,6 +45,7 @@ def _shorten_error(row: dict[str, Any]) -> str:
 
 
 def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the contexts; the default table marks the current one with `*`."""
     rows = _list_rows(context)
     format_text = flags.get_text("format")
     if flags.get_bool("quiet"):

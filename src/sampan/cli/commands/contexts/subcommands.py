@@ -72,7 +72,11 @@ def _read_tls_material(options: dict[str, str]) -> dict[str, bytes] | None:
 
 
 def _set_endpoint(context: Context, target: StoredContext, text: str) -> dict[str, bytes] | None:
-    """Write the endpoint of `--docker` into `target`; return its TLS files, or None."""
+    """Write the endpoint of `--docker` into `target`; return its TLS files, or None.
+
+    `from=` copies another context's endpoints and ignores the other keys. The host is validated,
+    and defaults to that of the default context.
+    """
     options = _parse_endpoint(text)
     if source := options.get("from", ""):
         return _copy_endpoints(_load_context(context, source), target)
@@ -96,7 +100,8 @@ def _copy_endpoints(source: StoredContext, target: StoredContext) -> dict[str, b
 def run_context_create(context: Context, flags: Flags, names: list[str]) -> None:
     """Create a context from --docker, or as a copy of --from or of the current context.
 
-    Raises Exit if the context exists.
+    Prints its name, and a confirmation to stderr. Raises Exit if the context exists, or if both
+    --docker and --from are set.
     """
     name = names[0]
     check_name(name)
@@ -122,7 +127,10 @@ def run_context_create(context: Context, flags: Flags, names: list[str]) -> None
 
 
 def run_context_update(context: Context, flags: Flags, names: list[str]) -> None:
-    """Update a context. --docker replaces the endpoint and all stored TLS files."""
+    """Update a context. --docker replaces the endpoint and all stored TLS files.
+
+    Prints its name, and a confirmation to stderr.
+    """
     name = names[0]
     check_name(name)
     stored = read_context(context.directory, name)
@@ -142,7 +150,8 @@ def run_context_update(context: Context, flags: Flags, names: list[str]) -> None
 def run_context_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """Remove contexts, and return 1 if any removal fails.
 
-    Removing the current context requires --force, and switches to the default context.
+    Removing the current context requires --force, and switches to the default context. --force also
+    ignores missing contexts. "default" cannot be removed.
     """
 
     def remove(name: str) -> None:
@@ -163,7 +172,11 @@ def run_context_rm(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def _set_current_context(context: Context, name: str) -> None:
-    """Save `name` as the current context in the configuration file."""
+    """Save `name` as the current context in the configuration file.
+
+    "default" removes the key. Nothing is written if it is unchanged. Raises if the file could not
+    be read.
+    """
     context.config.check_readable("currentContext")
     if context.config.get_string("currentContext") == ("" if name == DEFAULT_CONTEXT else name):
         return
@@ -174,6 +187,10 @@ def _set_current_context(context: Context, name: str) -> None:
 
 
 def run_context_use(context: Context, _flags: Flags, names: list[str]) -> None:
+    """Save an existing context as the current one, and print its name and a confirmation.
+
+    Warns if DOCKER_HOST overrides it.
+    """
     name = names[0]
     _load_context(context, name)
     _set_current_context(context, name)
@@ -192,6 +209,7 @@ def run_context_show(context: Context, _flags: Flags, _names: list[str]) -> None
 
 
 def run_context_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    """Print contexts, by default the current one, with `TLSMaterial` and `Storage` added."""
     from sampan.cli.commands.inspect import print_objects as show_objects
 
     def get(name: str) -> dict[str, Any]:

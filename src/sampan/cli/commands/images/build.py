@@ -12,7 +12,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _reject_unsupported_flags(flags: Flags) -> None:
-    """Raise Exit for flags that ask for features which this engine doesn't have."""
+    """Raise Exit for flags that ask for features which this engine doesn't have.
+
+    These are content trust, build policies, a non-default isolation and security options.
+    """
     if not flags.get_bool("disable-content-trust"):
         raise Exit(1, "ERROR: --disable-content-trust=false: content trust is not supported")
     for text in flags.get_list("policy"):
@@ -25,6 +28,7 @@ def _reject_unsupported_flags(flags: Flags) -> None:
 
 
 def _check_tag(text: str) -> str:
+    """Return the text if it is a valid image reference; otherwise raise ValueError."""
     try:
         split_reference(text)
     except BadReference as error:
@@ -47,6 +51,11 @@ def _parse_check(text: str) -> object:
 
 
 def run_build(context: Context, flags: Flags, arguments: list[str]) -> int:
+    """Build the context in `arguments[0]` over BuildKit, and return the exit status.
+
+    Warns about an ignored `.rego` policy file. Raises NotFound for an unknown builder, and Exit for
+    an unsupported flag or a failed build.
+    """
     from sampan.cli.building.run import run as run_buildkit
 
     check_builder(context, flags)
@@ -56,7 +65,7 @@ def run_build(context: Context, flags: Flags, arguments: list[str]) -> int:
 
 
 def _warn_of_ignored_policy(context: Context, flags: Flags, source: str) -> None:
-    """Warn that a policy beside the Dockerfile, which buildx would apply, is ignored."""
+    """Warn that DOCKERFILE.rego, which buildx would apply, is ignored, unless --policy is set."""
     path = f"{flags.get_text('file') or f'{source}/Dockerfile'}.rego"
     if os.path.isfile(path) and not flags.get_list("policy"):
         context.err(f"WARNING: {path} is not applied: build policies are not supported\n")

@@ -17,6 +17,7 @@ DEFAULT_COLUMNS = ("ID", "CreatedSince", "CreatedBy", "Size", "Comment")
 
 
 def _format_created_at(step: dict[str, Any]) -> str:
+    """Return the step's local creation time in RFC 3339 format, or "N/A" if unknown."""
     if step["Created"] <= 0:
         return "N/A"
     text = time.strftime("%Y-%m-%dT%H:%M:%S%z", time.localtime(step["Created"]))
@@ -26,6 +27,7 @@ def _format_created_at(step: dict[str, Any]) -> str:
 
 
 def _format_created_by(step: dict[str, Any], *, no_trunc: bool) -> str:
+    """Return the step's command with tabs as spaces, shortened unless `no_trunc`."""
     text = str(step["CreatedBy"]).replace("\t", " ")
     return text if no_trunc else shorten(text, COMMAND_WIDTH)
 

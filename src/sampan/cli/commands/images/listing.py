@@ -17,12 +17,17 @@ NONE = "<none>"
 
 
 def _split_tag(reference: str) -> tuple[str, str]:
+    """Split a reference into name and tag; a missing tag is `<none>`."""
     name, colon, tag = reference.rpartition(":")
     return (name, tag) if colon and "/" not in tag else (reference, NONE)
 
 
 def list_rows(images: list[Item], *, with_digests: bool = False) -> list[Item]:
-    """Return one item for each (repository, tag), or for each (repository, tag, digest)."""
+    """Return one item for each (repository, tag), or for each (repository, tag, digest).
+
+    Each is the image plus `_name`, a (repository, tag, digest) tuple with `<none>` for missing
+    parts. Unnamed images and repositories with only digests get rows too.
+    """
     rows: list[Item] = []
     for image in images:
         tags = [_split_tag(tag) for tag in image.get("RepoTags") or () if tag != "<none>:<none>"]
@@ -53,6 +58,7 @@ def list_rows(images: list[Item], *, with_digests: bool = False) -> list[Item]:
 
 
 def _format_optional_size(value: Any) -> str:
+    """Format a size, or return "N/A" if it is None or negative."""
     return "N/A" if value is None or value < 0 else format_human_size(value)
 
 
@@ -95,6 +101,11 @@ def _format_unique_size(row: Item) -> str:
 
 
 def run_images(context: Context, flags: Flags, arguments: list[str]) -> None:
+    """List images, newest first; an argument filters by reference.
+
+    The default format is the client config's `imagesFormat`. --tree shows platforms, and hides
+    untagged images unless --all or a `dangling` filter is given.
+    """
     filters = flags.get_filters()
     if arguments:
         filters.setdefault("reference", []).append(arguments[0])

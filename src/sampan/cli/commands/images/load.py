@@ -11,7 +11,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    """Load images into the engine from a tar archive in a file or on stdin."""
+    """Load images into the engine from a tar archive in a file or on stdin.
+
+    Progress is shown only on a terminal. Raises Exit if the input would be a terminal.
+    """
     source = flags.get_text("input")
     if not source and sys.stdin.isatty():
         raise Exit(1, "requested load from stdin, but stdin is empty")
@@ -32,7 +35,10 @@ def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_save(context: Context, flags: Flags, names: list[str]) -> None:
-    """Write the named images as a tar archive to a file or to stdout."""
+    """Write the named images as a tar archive to a file or to stdout.
+
+    Raises Exit if the archive would go to a terminal.
+    """
     target = flags.get_text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")

@@ -14,6 +14,7 @@ def image_path(name: str, suffix: str = "") -> str:
 
 
 def run_tag(context: Context, _flags: Flags, names: list[str]) -> None:
+    """Tag an image; the default tag is `latest`. Raises Exit for an invalid target."""
     source, target = names
     try:
         repository, tag = split_reference(target)
@@ -27,7 +28,10 @@ def run_tag(context: Context, _flags: Flags, names: list[str]) -> None:
 
 
 def run_rmi(context: Context, flags: Flags, names: list[str]) -> int:
-    """Untag or delete images, and return 1 on failure. With --force, a 404 is only printed."""
+    """Untag or delete images, and return 1 on failure. With --force, a 404 is only printed.
+
+    Prints an `Untagged:` or `Deleted:` line for each step.
+    """
     query = [("force", "1")] if flags.get_bool("force") else []
     if flags.get_bool("no-prune"):
         query.append(("noprune", "1"))

@@ -12,6 +12,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_pull(context: Context, flags: Flags, names: list[str]) -> None:
+    """Pull an image, show the progress unless --quiet, and print its canonical reference."""
     name, tag = parse_transfer_reference(context, flags, names[0])
     response = request_pull(context, name, tag, context.choose_platform(flags.get_text("platform")))
     show_progress(
@@ -50,7 +51,10 @@ def parse_transfer_reference(context: Context, flags: Flags, text: str) -> tuple
 
 
 def request_pull(context: Context, name: str, tag: str, platform: str) -> Response:
-    """Ask the engine to pull a canonical name; `tag` is a tag, a digest, or "" for all tags."""
+    """Ask the engine to pull a canonical name; `tag` is a tag, a digest, or "" for all tags.
+
+    Sends the stored login of its registry, and returns the unread progress stream.
+    """
     query = [("fromImage", name), ("platform", platform.lower()), ("tag", tag)]
     headers = {"X-Registry-Auth": make_auth_header(context, name)}
     query = [(key, value) for key, value in query if value]
@@ -58,7 +62,10 @@ def request_pull(context: Context, name: str, tag: str, platform: str) -> Respon
 
 
 def request_push(context: Context, name: str, tag: str, platform: str = "") -> Response:
-    """Ask the engine to push a canonical name; `tag` is a tag, or "" for all tags."""
+    """Ask the engine to push a canonical name; `tag` is a tag, or "" for all tags.
+
+    Sends the stored login of its registry, and returns the unread progress stream.
+    """
     query = ([("tag", tag)] if tag else []) + make_platform_query(platform)
     headers = {"X-Registry-Auth": make_auth_header(context, name)}
     path = f"/images/{quote(name, '/:')}/push"
@@ -66,6 +73,7 @@ def request_push(context: Context, name: str, tag: str, platform: str = "") -> R
 
 
 def run_push(context: Context, flags: Flags, names: list[str]) -> None:
+    """Push an image and show the progress; --quiet prints only its canonical reference."""
     name, tag = parse_transfer_reference(context, flags, names[0])
     quiet = flags.get_bool("quiet")
     response = request_push(context, name, tag, flags.get_text("platform"))

@@ -40,7 +40,10 @@ def check_flags(flags: Flags) -> None:
 
 
 def render_tree(images: list[Item], environment: Mapping[str, str]) -> str:
-    """Render the image tree, with colours and a legend if stdout is a terminal."""
+    """Render the image tree, with colours and a legend if stdout is a terminal.
+
+    Images are sorted by name, untagged ones last. NO_COLOR disables the colours.
+    """
     columns = get_size(1)[1] if sys.stdout.isatty() else 0
     blocks = sorted(
         map(_list_image_rows, images), key=lambda rows: (rows[0][0] == UNTAGGED, rows[0][0])
@@ -66,6 +69,7 @@ def _colour(text: str, colour: str) -> str:
 
 
 def _format_line(row: Row, width: int) -> str:
+    """Pad the name to `width`, and align any other cells; the sizes are right-aligned."""
     name, *cells = row
     if not cells:
         return name.ljust(width)

@@ -53,7 +53,10 @@ def parse_source(text: str) -> SourceArgument:
 
 
 def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list[SourceArgument]:
-    """Parse the source images from `--file` and `names`; `--append` adds the first tag."""
+    """Parse the source images from `--file` and `names`; `--append` adds the first tag.
+
+    Raises Exit for an unreadable file, or if there are no sources.
+    """
     texts = []
     for name in flags.get_list("file"):
         try:
@@ -89,7 +92,10 @@ def _resolve_references(
 
 
 def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str]) -> None:
-    """Combine the sources into one index and push it to each tag, or print it with --dry-run."""
+    """Combine the sources into one index and push it to each tag, or print it with --dry-run.
+
+    A push also writes --metadata-file. Raises Exit without --tag or --dry-run.
+    """
     tags = [parse_reference(tag).with_default_tag() for tag in flags.get_list("tag")]
     if not tags and not flags.get_bool("dry-run"):
         raise Exit(1, "ERROR: can't push with no tags specified, please set --tag or --dry-run")
@@ -125,7 +131,10 @@ async def _push(
     references: list[Reference],
     tags: list[Reference],
 ) -> None:
-    """Copy the index's manifests to the tags' repositories, then push it to each tag."""
+    """Copy the index's manifests to the tags' repositories, then push it to each tag.
+
+    Manifests that are already in a repository are not copied. Each step is printed to stderr.
+    """
     for target in {tag.name: tag for tag in tags}.values():
         for entry, number in combined.parts:
             if references[number].name != target.name:

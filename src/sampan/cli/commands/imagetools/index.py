@@ -64,7 +64,10 @@ def get_platform(entry: DescriptorJson) -> Platform | None:
 
 
 def parse_annotation(text: str) -> Annotation:
-    """Parse the value of `--annotation`. Raises InvalidArgument, Unsupported."""
+    """Parse the value of `--annotation`. Raises InvalidArgument, Unsupported.
+
+    Only the levels `index:` and `manifest-descriptor:` are supported, and a level is required.
+    """
     match = _ANNOTATION.fullmatch(text)
     if match is None:
         raise InvalidArgument(f'invalid annotation "{text}", expected key=value')
@@ -81,7 +84,11 @@ def combine(
     *,
     prefer_index: bool = True,
 ) -> CombinedIndex:
-    """Combine the sources' images into one index. Raises NotFound if none is for `platforms`."""
+    """Combine the sources' images into one index. Raises NotFound if none is for `platforms`.
+
+    Entries are deduplicated by digest. If all are Docker manifests, the result is a Docker manifest
+    list, and the annotations are ignored.
+    """
     first = sources[0].entry
     keeps_bytes = len(sources) == 1 and not annotations and (is_index(first) or not prefer_index)
     entries_by_digest = dict(_list_entries(sources))
@@ -115,7 +122,10 @@ def _list_entries(
 def _filter_by_platform(
     entries: Sequence[DescriptorJson], platforms: Sequence[Platform]
 ) -> list[DescriptorJson]:
-    """Return the entries for the requested platforms, with their attestations."""
+    """Return the entries for the requested platforms, with their attestations.
+
+    Entries without a platform are kept. Empty `platforms` keeps all.
+    """
     if not platforms:
         return list(entries)
     matching = {entry["digest"] for entry in entries if _is_for_platform(entry, platforms)}

@@ -52,6 +52,10 @@ _MAP_FIELDS = frozenset({"annotations", "Labels", "ExposedPorts", "Volumes"})
 
 
 def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[str]) -> None:
+    """Print a registry's manifest for a reference: readable, raw or through a template.
+
+    Raises Exit if --raw and --format are combined.
+    """
     format_text = flags.get_text("format")
     if format_text and flags.get_bool("raw"):
         raise Exit(1, "ERROR: format and raw cannot be used together")
@@ -83,7 +87,10 @@ async def _describe_reference(
 
 
 def _render(text: str, struct: GoStruct) -> str:
-    """Render the Go template `text` with the image's data."""
+    """Render the Go template `text` with the image's data.
+
+    Its `json` function indents. Raises Exit for an invalid template.
+    """
     functions = {**FUNCTIONS, "json": (1, 1, _to_indented_json)}
     try:
         template = Template(unescape(text), functions=functions)
@@ -98,6 +105,7 @@ def _to_indented_json(value: object) -> str:
 
 
 def _format_manifest(reference: Reference, blob: ManifestBlob) -> str:
+    """Format a manifest's name, media type and digest, followed by the entries of an index."""
     media_type = blob.descriptor.mediaType
     digest = blob.descriptor.digest
     text = f"Name:      {reference}\nMediaType: {media_type}\nDigest:    {digest}\n"
@@ -120,7 +128,10 @@ def _get_annotations(entry: Document) -> dict[str, str]:
 
 
 def _format_entry(reference: Reference, entry: Document, width: int) -> str:
-    """Format one manifest of an index as lines, with labels padded to `width`."""
+    """Format one manifest of an index as lines, with labels padded to `width`.
+
+    Shows name, media type, platform, OS version, URLs and annotations, omitting empty ones.
+    """
     fields = {
         "Name": f"{reference}@{entry['digest']}",
         "MediaType": entry["mediaType"],
@@ -137,7 +148,10 @@ def _format_entry(reference: Reference, entry: Document, width: int) -> str:
 
 
 def _to_go_struct(value: object, key: str = "") -> object:
-    """Convert JSON objects to structs whose fields also have their Go names."""
+    """Convert JSON objects to structs whose fields also have their Go names.
+
+    Annotations, labels, exposed ports and volumes remain dicts.
+    """
     if isinstance(value, list):
         return [_to_go_struct(element) for element in value]
     if not isinstance(value, dict) or key in _MAP_FIELDS:
@@ -172,7 +186,10 @@ class _ImageDetailsLoader:
         self._blob = blob
 
     async def load(self) -> Document:
-        """Fetch `Image`, `SBOM` and `Provenance`; by platform if there are several images."""
+        """Fetch `Image`, `SBOM` and `Provenance`; by platform if there are several images.
+
+        Attestation entries and nested indexes are not counted as images.
+        """
         by_platform: dict[str, Document] = {}
         entries = decode(self._blob.data).get("manifests") or [{"digest": ""}]
         for entry in entries:
@@ -199,7 +216,11 @@ class _ImageDetailsLoader:
         }
 
     async def _load_attestations(self, entries: list[Document]) -> Document:
-        """Fetch the SBOM and the provenance from the attestation manifests in `entries`."""
+        """Fetch the SBOM and the provenance from the attestation manifests in `entries`.
+
+        Returns `SBOM` with the member `SPDX`, and `Provenance` with `SLSA`; a missing one is an
+        empty struct.
+        """
         attested: Document = {"SBOM": GoStruct({}), "Provenance": GoStruct({})}
         for entry in entries:
             for layer in decode((await self._fetch_manifest(entry["digest"])).data)["layers"]:
@@ -231,7 +252,7 @@ class _ImageDetailsLoader:
 
 
 def _is_attestation_of(entry: Document, digest: str) -> bool:
-    """Return whether an index entry is an attestation of the manifest with this digest."""
+    """Return whether the entry's reference digest annotation equals `digest`; "" never matches."""
     return bool(digest) and _get_annotations(entry).get(REFERENCE_DIGEST) == digest
 
 

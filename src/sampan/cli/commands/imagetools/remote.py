@@ -49,7 +49,11 @@ class RemoteImages:
         )
 
     async def fetch_source(self, reference: Reference, overrides: DescriptorJson) -> IndexSource:
-        """Fetch a source for an index; `overrides` replaces fields of its descriptor."""
+        """Fetch a source for an index; `overrides` replaces fields of its descriptor.
+
+        An image's descriptor gets the platform from its config; a platform in `overrides` is merged
+        over it.
+        """
         repository, blob = await self.resolve(reference)
         entry: DescriptorJson = {**msgspec.to_builtins(blob.descriptor), **overrides}
         if blob.descriptor.mediaType in MANIFESTS:
@@ -60,6 +64,7 @@ class RemoteImages:
         return IndexSource(entry, blob.data)
 
     async def _fetch_platform(self, repository: Repository, blob: ManifestBlob) -> dict[str, str]:
+        """Return the image's normalized platform without empty fields; {} for an artifact."""
         config = await self.fetch_config(repository, blob.data)
         try:
             platform = normalize_platform(msgspec.convert(config, Platform))
@@ -133,7 +138,10 @@ async def _copy_manifest(
 async def _copy_blobs(
     source_repo: Repository, pusher: BlobPusher, blobs: Sequence[Descriptor], mount_from: str
 ) -> None:
-    """Copy missing blobs between repositories, first trying a mount from `mount_from`."""
+    """Copy missing blobs between repositories, first trying a mount from `mount_from`.
+
+    Foreign layers, which have `urls`, are skipped.
+    """
     for blob in blobs:
         digest = parse_digest(blob.digest)
         if blob.urls or await pusher.has_blob(digest):

@@ -105,7 +105,10 @@ class RemoteManifestList(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode_list(entries: Iterable[Descriptor | ListedManifest]) -> tuple[str, bytes]:
-    """Return the media type and the bytes of a list, as Docker's client writes them."""
+    """Return the media type and the bytes of a list, as Docker's client writes them.
+
+    It is an OCI index if the first entry is an OCI manifest, else a Docker manifest list.
+    """
     entry_list = list(entries)
     is_oci = bool(entry_list) and entry_list[0].mediaType == mediatypes.OCI_MANIFEST
     media_type = mediatypes.OCI_INDEX if is_oci else mediatypes.DOCKER_INDEX

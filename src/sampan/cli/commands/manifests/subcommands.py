@@ -39,6 +39,7 @@ _INSECURE_HELP = "Allow communication with an insecure registry"
 
 
 def _parse_name(text: str) -> Reference:
+    """Parse an image reference, with `latest` as the default tag."""
     return parse_reference(text).with_default_tag()
 
 
@@ -78,7 +79,8 @@ async def _make_list_entry(
 def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> None:
     """Fetch the images' manifests and store them in a local list.
 
-    Raises Exit if the list exists and --amend is not set.
+    Images that the list already has are not fetched again. Raises Exit if the list exists and
+    --amend is not set.
     """
     lists = _open_lists(context)
     list_ref = _parse_name(names[0])
@@ -102,6 +104,10 @@ def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> Non
 
 
 def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> None:
+    """Set platform fields of an image in a local list; --os-features adds to the existing ones.
+
+    Raises NotInList, or UnknownPlatform for an unsupported OS and architecture.
+    """
     lists = _open_lists(context)
     list_ref, image = map(_parse_name, names)
     manifest = lists.find(list_ref, image)
@@ -123,6 +129,10 @@ def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> N
 
 
 def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> None:
+    """Print a local list, or else the registry's image or list of that name.
+
+    With two arguments, prints one image of a local list, or raises NoSuchManifest.
+    """
     lists = _open_lists(context)
     verbose = flags.get_bool("verbose")
     if len(names) > 1:
@@ -165,6 +175,7 @@ async def _print_remote(context: Context, flags: Flags, reference: Reference) ->
 
 
 def _print_image(context: Context, manifest: ImageManifest, *, verbose: bool) -> None:
+    """Print the image's manifest as JSON, or with `verbose` its whole list entry."""
     document = msgspec.to_builtins(manifest) if verbose else manifest.fields
     context.println(_format_json(document))
 
@@ -215,6 +226,7 @@ def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_manifest_rm(context: Context, flags: Flags, names: list[str]) -> None:
+    """Remove local lists silently; afterwards raise Exit if any of them did not exist."""
     del flags
     lists = _open_lists(context)
     failures = []

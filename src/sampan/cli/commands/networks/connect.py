@@ -9,6 +9,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _read_driver_options(flags: Flags) -> dict[str, str]:
+    """Parse the `--driver-opt` pairs, stripping white space. Raises Exit for an invalid pair."""
     options = {}
     for option in flags.get_list("driver-opt"):
         key, equals, value = option.partition("=")

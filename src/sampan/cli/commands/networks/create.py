@@ -73,6 +73,11 @@ def _assign_to_pools(
 
 
 def run_network_create(context: Context, flags: Flags, names: list[str]) -> None:
+    """Create a network and print its ID; label and engine warnings go to stderr.
+
+    IPv4 and IPv6 are left to the engine unless their flags are given. Raises Exit for inconsistent
+    address flags.
+    """
     config_from = (
         {"Network": flags.get_text("config-from")} if flags.is_set("config-from") else None
     )

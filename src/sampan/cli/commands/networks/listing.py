@@ -51,6 +51,7 @@ def make_listing(*, no_trunc: bool) -> Listing:
 
 
 def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List networks in natural order of name; the default format is `networksFormat`."""
     networks = context.client.get("/networks", encode_filters(flags.get_filters()))
     networks.sort(key=lambda network: make_natural_key(network["Name"]))
     make_listing(no_trunc=flags.get_bool("no-trunc")).print_items(
@@ -59,6 +60,10 @@ def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> Non
 
 
 def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
+    """Remove networks and print each name or error; return 1 if any removal fails.
+
+    With --force, a missing network counts as removed.
+    """
     def remove(name: str) -> object:
         try:
             return context.client.delete(network_path(name))

@@ -11,6 +11,7 @@ from sampan.lib.units import format_binary_size
 
 
 def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    """Print nodes as JSON or with --pretty as text; `self` is this node. Returns the status."""
     client = context.client
 
     def get(name: str) -> Any:
@@ -20,6 +21,7 @@ def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def format_node(node: dict[str, Any]) -> str:
+    """Format a node as `node inspect --pretty` prints it, omitting unset optional sections."""
     spec = node["Spec"]
     status = node["Status"]
     description = node["Description"]

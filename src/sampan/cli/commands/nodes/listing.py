@@ -13,6 +13,7 @@ DEFAULT_COLUMNS = ("Marked", "Hostname", "Status", "Availability", "ManagerStatu
 
 
 def format_manager_status(node: dict[str, Any]) -> str:
+    """Return "Leader", a manager's capitalized reachability, or "" for a worker."""
     manager = node.get("ManagerStatus")
     if not manager:
         return ""
@@ -55,6 +56,11 @@ def make_listing(self_id: str, trust_root: str, *, mark_self: bool) -> Listing:
 
 
 def run_node_ls(context: Context, flags: Flags, _args: list[str]) -> None:
+    """List nodes by hostname; the default table marks this node with a star.
+
+    --quiet prints the IDs in the engine's order. The default format is the client config's
+    `nodesFormat`.
+    """
     query = encode_filters(flags.get_filters())
     nodes = context.client.get("/nodes", query)
     if flags.get_bool("quiet"):

@@ -16,13 +16,17 @@ def node_path(name: str, suffix: str = "") -> str:
 
 
 def resolve_self(client: Client, name: str) -> str:
-    """Return this node's id for `self`, and any other name unchanged."""
+    """Return this node's id for `self`, and any other name unchanged.
+
+    Outside a swarm, `self` is returned too.
+    """
     if name != "self":
         return name
     return str(client.get("/info")["Swarm"]["NodeID"]) or name
 
 
 def _post_spec(client: Client, node: Document) -> None:
+    """Update the node with its `Spec`, at the version that was read."""
     query = [("version", str(node["Version"]["Index"]))]
     client.post(node_path(node["ID"], "/update"), query, node["Spec"])
 
@@ -38,6 +42,7 @@ def _set_role(client: Client, name: str, role: str) -> bool:
 
 
 def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
+    """Make each node a manager and print the outcome; return 1 if any update fails."""
     def promote(name: str) -> str:
         if _set_role(context.client, name, "manager"):
             return f"Node {name} promoted to a manager in the swarm."
@@ -47,6 +52,7 @@ def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
 
 
 def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
+    """Make each node a worker and print the outcome; return 1 if any update fails."""
     def demote(name: str) -> str:
         if _set_role(context.client, name, "worker"):
             return f"Manager {name} demoted in the swarm."
@@ -56,6 +62,10 @@ def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
 
 
 def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
+    """Change a node's role, availability and labels, and print its name.
+
+    Labels are added before they are removed. Raises Exit if a label to remove does not exist.
+    """
     node = context.client.get(node_path(resolve_self(context.client, names[0])))
     spec = node["Spec"]
     for name, key in (("role", "Role"), ("availability", "Availability")):

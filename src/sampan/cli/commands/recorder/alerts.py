@@ -42,12 +42,14 @@ def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
 
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the alert receivers with their queued messages and last error; --quiet prints IDs."""
     listing = Listing("*formatter.alertContext", _COLUMNS, tuple(_COLUMNS))
     format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
     context.out(listing.render(call_recorder(context, "GET", "alerts", []), format_text))
 
 
 def run_rm(context: Context, _flags: Flags, names: list[str]) -> None:
+    """Remove receivers by ID or URL and print each name; the first failure is raised."""
     for name in names:
         call_recorder(context, "DELETE", "alerts", [("id", name)])
         context.println(name)
@@ -56,7 +58,8 @@ def run_rm(context: Context, _flags: Flags, names: list[str]) -> None:
 def run_test(context: Context, _flags: Flags, names: list[str]) -> int:
     """Send a test alert to one receiver or to all, and return 1 if any delivery fails.
 
-    Raises Exit if no receiver is configured.
+    Prints each result, and the URL formats if a generic webhook fails. Raises Exit if no receiver
+    is configured.
     """
     results = call_recorder(context, "POST", "alerts/test", [("id", name) for name in names])
     if not results:
@@ -70,6 +73,7 @@ def run_test(context: Context, _flags: Flags, names: list[str]) -> int:
 
 
 def run_dismiss(context: Context, _flags: Flags, args: list[str]) -> None:
+    """Dismiss the problem named by the arguments joined with spaces, and confirm it."""
     fact = call_recorder(context, "POST", "alerts/dismiss", [("name", " ".join(args))])
     context.println(f"Dismissed the problem with {fact['Subject']} until it happens again.")
 

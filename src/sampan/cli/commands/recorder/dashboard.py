@@ -14,6 +14,10 @@ def _list_engine_options(context: Context) -> list[str]:
 
 
 def run_dashboard(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Serve the dashboard at --listen until interrupted.
+
+    Raises Exit for an invalid address, or if the [dashboard] extra is not installed.
+    """
     host, _, port = (address := flags.get_text("listen")).rpartition(":")
     if not (host and port.isdecimal() and int(port) < 65536):
         raise Exit(1, f"invalid address {address!r}: expected HOST:PORT, such as 127.0.0.1:9400")

@@ -33,6 +33,7 @@ def _render_sparkline(report: dict[str, Any], values: dict[int, float], scale: f
 
 
 def _render_series(report: dict[str, Any], series: dict[str, Any]) -> str:
+    """Render a subject's usage charts, a row of deploy marks, and its domains' request charts."""
     text = f"{series['Subject']}\n{_render_usage_charts(report, series)}"
     if deploys := series.get("Deploys"):
         positions = {
@@ -47,6 +48,10 @@ def _render_series(report: dict[str, Any], series: dict[str, Any]) -> str:
 
 
 def _render_request_charts(report: dict[str, Any], domain: dict[str, Any]) -> str:
+    """Render a domain's totals, and sparklines of request count, 5xx share and mean latency.
+
+    Without points, returns a "no requests" line.
+    """
     if not domain["Points"]:
         return f"  {domain['Domain']}: no requests\n"
     counts = {timestamp: count for timestamp, count, _, _ in domain["Points"]}
@@ -71,6 +76,10 @@ def _render_request_charts(report: dict[str, Any], domain: dict[str, Any]) -> st
 
 
 def _render_usage_charts(report: dict[str, Any], series: dict[str, Any]) -> str:
+    """Render sparklines of peak CPU, memory and network usage, each with its mean and peak.
+
+    Without points, returns a "no samples" line.
+    """
     if not series["Points"]:
         return "  no samples in that time\n"
     times, cpu, cpu_peak, memory, memory_peak, limits, received, sent = zip(
@@ -105,6 +114,10 @@ def _render_usage_charts(report: dict[str, Any], series: dict[str, Any]) -> str:
 
 
 def print_charts(context: Context, flags: Flags, names: list[str]) -> int:
+    """Print recorded resource usage as charts that fit the terminal, and return 0.
+
+    --format prints the report instead. Prints a notice if nothing was recorded.
+    """
     points = min(120, max(30, (get_size(1)[1] or 100) - _CHART_MARGIN_COLUMNS))
     query = [*read_time_query(flags), ("points", str(points)), *(("name", name) for name in names)]
     report = call_recorder(context, "GET", "load", query)
@@ -131,7 +144,10 @@ def print_charts(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def print_previous_logs(context: Context, flags: Flags, name: str) -> None:
-    """Print the recorded log lines of a container's previous run. Raises Exit with --follow."""
+    """Print the recorded log lines of a container's previous run. Raises Exit with --follow.
+
+    --tail applies before --since and --until. Each line goes to its original stream.
+    """
     if flags.get_bool("follow"):
         raise Exit(1, "conflicting options: --previous and --follow")
     lines = call_recorder(context, "GET", "history/log", [("name", name)])

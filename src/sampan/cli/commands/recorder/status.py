@@ -72,13 +72,17 @@ def _format_event(fact: dict[str, Any], context: str = "") -> str:
 
 
 def _format_list_item(mark: str, text: str, command: str) -> str:
-    """Format a list item wrapped to the terminal width, followed by a suggested command."""
+    """Format a list item wrapped to the terminal width, followed by a suggested command.
+
+    Terminals of 40 columns or fewer are not wrapped. An empty `command` adds no line.
+    """
     if (columns := get_size(1)[1]) > 40:
         text = "\n    ".join(textwrap.wrap(text, columns - 4, break_on_hyphens=False))
     return f"  {mark} {text}\n" + (command and f"    {colorize(f'→ {command}', _CYAN)}\n")
 
 
 def _format_problems(problems: list[dict[str, Any]]) -> str:
+    """Return the problem count, then each problem with its age and suggested command."""
     problem_count = formatting.format_problem_count(len(problems))
     text = f"{colorize(problem_count, _RED if problems else _GREEN)}\n"
     for problem in problems:
@@ -90,6 +94,11 @@ def _format_problems(problems: list[dict[str, Any]]) -> str:
 
 
 def _format_recent_events(recent: list[dict[str, Any]]) -> str:
+    """Return the "In the last 24 hours" section, or "" without events.
+
+    Only the last _MAX_RECENT_EVENTS are listed, below a "… N earlier" line. Resolved problems are
+    marked ✓, and other events ↑.
+    """
     text = f"  … {len(recent) - _MAX_RECENT_EVENTS} earlier\n" * (len(recent) > _MAX_RECENT_EVENTS)
     for event in recent[-_MAX_RECENT_EVENTS:]:
         problem = event["Problem"]
@@ -102,7 +111,10 @@ def _format_recent_events(recent: list[dict[str, Any]]) -> str:
 
 
 def _format_host_metrics(status: dict[str, Any]) -> str:
-    """Return the lines about the machine's load, memory and disks."""
+    """Return the lines about the machine's load, memory and disks.
+
+    An older engine's status gives only the disk line.
+    """
     free = f"{format_bytes(status['DiskFree'])} free of {format_bytes(status['DiskSize'])}"
     machine = status.get("Machine")
     if not machine:  # an older engine
@@ -144,7 +156,11 @@ def run_status(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 
 def _format_timeline(subject: str, facts: list[dict[str, Any]]) -> list[str]:
-    """Return the lines of the timeline, without the middle of a crash loop."""
+    """Return the lines of the timeline, without the middle of a crash loop.
+
+    A loop of more than five facts keeps its first and last two. With several containers, each line
+    names its container.
+    """
     has_replicas = len({fact["Container"] for fact in facts} - {""}) > 1 and " " not in subject
     lines = []
     for is_loop, group in groupby(facts, lambda fact: fact["Kind"] in formatting.CRASH_LOOP_KINDS):
@@ -163,11 +179,13 @@ def _format_timeline(subject: str, facts: list[dict[str, Any]]) -> list[str]:
 
 
 def _format_requests(totals: dict[str, Any]) -> str:
+    """Return one line with a domain's request count, errors and mean latency over a span."""
     summary = formatting.format_request_totals(totals["Count"], totals["Errors"], totals["MeanMs"])
     return f"  {totals['Domain']} {totals['Span']}: {summary}\n"
 
 
 def _format_diagnosis(diagnosis: dict[str, Any] | None) -> str:
+    """Return the cause and its fix in yellow, or "" without a diagnosis."""
     if not diagnosis:
         return ""
     is_likely = diagnosis["IsLikely"]
@@ -188,7 +206,11 @@ def _format_advice(advice: list[dict[str, str]]) -> str:
 
 
 def run_why(context: Context, flags: Flags, args: list[str]) -> None:
-    """Print the recorded history of a subject, with its diagnosis, last logs and advice."""
+    """Print the recorded history of a subject, with its diagnosis, last logs and advice.
+
+    The arguments are joined into one name; a closest match is announced on stderr. Without --since,
+    the timeline is cut to its last _MAX_TIMELINE_LINES lines. --format prints the raw history.
+    """
     times = read_time_query(flags)
     query = [("name", " ".join(args)), ("limit", "2000"), ("near", "1"), *times]
     history = call_recorder(context, "GET", "history", query)

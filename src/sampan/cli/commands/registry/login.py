@@ -13,7 +13,10 @@ DOCKER_HUB_NAMES = frozenset({"", "docker.io", "index.docker.io", "registry-1.do
 
 
 def _make_auth_key(server: str) -> str:
-    """Return the key under which the config file stores a registry's credentials."""
+    """Return the key under which the config file stores a registry's credentials.
+
+    That is the host without scheme and path; "" and Docker Hub's names give DOCKER_HUB_AUTH_KEY.
+    """
     host = server.partition("://")[2] or server
     host = host.partition("/")[0]
     return DOCKER_HUB_AUTH_KEY if host in DOCKER_HUB_NAMES else host
@@ -79,7 +82,10 @@ def run_login(context: Context, flags: Flags, servers: list[str]) -> None:
 
 
 def _try_stored_login(context: Context, key: str) -> bool:
-    """Log in with the stored credentials, and return whether that worked."""
+    """Log in with the stored credentials, and return whether that worked.
+
+    Prints the outcome, unless none are stored.
+    """
     stored_auth = get_auth(context.config, key)
     if not stored_auth:
         return False
@@ -100,6 +106,10 @@ def _authenticate(context: Context, auth: dict[str, str]) -> dict[str, str]:
 
 
 def run_logout(context: Context, _flags: Flags, servers: list[str]) -> None:
+    """Erase a registry's credentials, by default Docker Hub's, under all equivalent keys.
+
+    Prints the same message if none were stored.
+    """
     context.config.check_readable("auths")
     key = _make_auth_key(servers[0] if servers else "")
     matching_keys = [

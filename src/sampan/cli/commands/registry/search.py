@@ -18,6 +18,7 @@ MAX_DESCRIPTION_WIDTH = 45
 
 
 def _format_description(item: Item, *, no_trunc: bool) -> str:
+    """Return the description on one line, shortened unless `no_trunc`."""
     text = " ".join(str(item.get("description", "")).split("\n")).strip()
     return text if no_trunc else shorten(text, MAX_DESCRIPTION_WIDTH)
 
@@ -40,6 +41,7 @@ def make_listing(*, no_trunc: bool) -> Listing:
 
 
 def run_search(context: Context, flags: Flags, arguments: list[str]) -> None:
+    """Search through the engine with the stored login, and list the results by most stars."""
     term = arguments[0]
     query = [("term", term)]
     if flags.is_set("limit"):

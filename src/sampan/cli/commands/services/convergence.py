@@ -64,7 +64,8 @@ class ServiceProgressDisplay:
 def _show_tasks(display: ServiceProgressDisplay, service: Document, tasks: list[Document]) -> bool:
     """Show the progress of a replicated or global service, and return whether it has converged.
 
-    A completed task that will not be restarted counts as running.
+    A completed task that will not be restarted counts as running. Per-task bars are shown only up
+    to MAX_BARS tasks. A global service without tasks has not converged.
     """
     replicated = service["Spec"]["Mode"].get("Replicated")
     tasks_by_slot: dict[Any, Document] = {}  # by slot or node: the desired task, else the newest
@@ -97,7 +98,10 @@ def _show_tasks(display: ServiceProgressDisplay, service: Document, tasks: list[
 
 
 def _show_bar(display: ServiceProgressDisplay, name: str, task: Document) -> None:
-    """Show a task's state as a progress row, or its error if it has terminated."""
+    """Show a task's state as a progress row, or its error if it has terminated.
+
+    The state is shown only on a terminal, and an error is cut to fit ERROR_WIDTH.
+    """
     state = _get_state(task)
     error = task["Status"].get("Err")
     if error and (task.get("DesiredState") in TERMINAL_STATES or state in TERMINAL_STATES):
@@ -109,7 +113,11 @@ def _show_bar(display: ServiceProgressDisplay, name: str, task: Document) -> Non
 def _show_job(
     display: ServiceProgressDisplay, service: Document, tasks: list[Document], nodes: set[str]
 ) -> bool:
-    """Show the progress of a job; return whether all its tasks are complete."""
+    """Show the progress of a job; return whether all its tasks are complete.
+
+    A global job needs one completion per node that has a task. Only tasks on `nodes` count as
+    active.
+    """
     job = service["Spec"]["Mode"].get("ReplicatedJob")
     completed = sum(_get_state(task) == "complete" for task in tasks)
     active = [
@@ -175,7 +183,12 @@ class _ConvergencePoller:
         return self._converged_at_s is not None
 
     def poll(self) -> bool:
-        """Poll the service once, show its progress, and return whether the wait is over."""
+        """Poll the service once, show its progress, and return whether the wait is over.
+
+        The wait is over at once for a scheduled job, on completion for other jobs, and otherwise
+        after the service has remained converged for its monitor time. Tasks on nodes that are down
+        are ignored. Raises Exit if the update or rollback is paused.
+        """
         service = self._client.get(f"/services/{self._service_id}", [("insertDefaults", "false")])
         if next_run := (service.get("JobStatus") or {}).get("NextExecution"):
             self._display.show_row("next run", str(next_run))
@@ -214,7 +227,10 @@ class _ConvergencePoller:
         return False
 
     def _check_update(self, status: Document) -> None:
-        """Show or save a rollback's message. Raises Exit if the update or rollback is paused."""
+        """Show or save a rollback's message. Raises Exit if the update or rollback is paused.
+
+        Also sets `is_rolled_back`.
+        """
         state = status.get("State", "")
         message = status.get("Message", "")
         self.is_rolled_back = state.startswith("rollback")
@@ -229,7 +245,10 @@ class _ConvergencePoller:
 
 
 def _get_monitor_s(service: Document) -> float:
-    """Return the monitoring period of the service's update or rollback, in seconds."""
+    """Return the monitoring period of the service's update or rollback, in seconds.
+
+    The default is DEFAULT_MONITOR_S.
+    """
     spec = service["Spec"]
     is_rollback = (service.get("UpdateStatus") or {}).get("State", "").startswith("rollback")
     config = spec.get("RollbackConfig" if is_rollback else "UpdateConfig") or {}

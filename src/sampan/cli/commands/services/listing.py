@@ -27,6 +27,7 @@ def format_mode(service: Service) -> str:
 
 
 def format_replicas(service: Service) -> str:
+    """Return "running/desired", plus a job's completions or a replica limit per node."""
     status = service.get("ServiceStatus") or {}
     running = status.get("RunningTasks", 0)
     desired = status.get("DesiredTasks", 0)
@@ -97,6 +98,7 @@ def make_listing() -> Listing:
 
 
 def print_services(context: Context, flags: Flags, filters: dict[str, list[str]]) -> None:
+    """Print the matching services by name; the default format is `servicesFormat`."""
     services = context.client.get("/services", [*encode_filters(filters), ("status", "true")])
     services.sort(key=lambda service: make_natural_key(service["Spec"]["Name"]))
     make_listing().print_items(context, flags, services, "servicesFormat")

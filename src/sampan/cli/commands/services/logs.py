@@ -28,7 +28,10 @@ class TaskPrefixes:
         self.width = 0
 
     def pop_prefix(self, details: dict[str, str]) -> str:
-        """Remove the swarm's ids from `details`, and return the padded prefix for them."""
+        """Remove the swarm's ids from `details`, and return the padded prefix for them.
+
+        It is padded to the widest prefix so far. Task names are fetched once.
+        """
         task = details.pop(f"{SWARM_LABEL_PREFIX}.task.id")
         details.pop(f"{SWARM_LABEL_PREFIX}.service.id", None)
         node = self._resolver.resolve_node(details.pop(f"{SWARM_LABEL_PREFIX}.node.id"))
@@ -85,6 +88,11 @@ def _resolve_target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
 
 
 def run_service_logs(context: Context, flags: Flags, args: list[str]) -> None:
+    """Print a service's or task's logs, each line prefixed with its task unless --raw.
+
+    Raises Exit if there is no such service or task, for a TTY service without --raw, and for an
+    error in the stream.
+    """
     from sampan.cli.commands.system.events import read_time_query
 
     target, container = _resolve_target(context, args[0])

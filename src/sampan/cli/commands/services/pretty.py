@@ -47,6 +47,7 @@ def format_service(client: Client, service: Document) -> str:
 
 
 def _format_service_mode(mode: Document) -> str:
+    """Format the mode's name, with the replica count or a replicated job's limits."""
     name = next((name for name in MODES if mode.get(name) is not None), "")
     text = f"Service Mode:\t{name}\n"
     if (replicated := mode.get("Replicated")) is not None:
@@ -77,6 +78,7 @@ def _format_schedule(job: Document) -> str:
 
 
 def _format_update_status(status: Document) -> str:
+    """Format an update's state, relative times and message; "" if there is no state."""
     if not status.get("State"):
         return ""
     text = f"UpdateStatus:\n State:\t\t{status['State']}\n"
@@ -88,6 +90,7 @@ def _format_update_status(status: Document) -> str:
 
 
 def _format_placement(placement: Document) -> str:
+    """Format constraints, preferences and the per-node limit; the heading is always included."""
     text = "Placement:\n"
     if constraints := placement.get("Constraints"):
         text += f" Constraints:\t[{' '.join(constraints)}]\n"
@@ -101,7 +104,10 @@ def _format_placement(placement: Document) -> str:
 
 
 def _format_policy(title: str, policy: Document | None) -> str:
-    """Format a service's update or rollback settings under the heading `title`."""
+    """Format a service's update or rollback settings under the heading `title`.
+
+    Returns "" without a policy. A zero delay or monitoring period is omitted.
+    """
     if not policy:
         return ""
     text = f"{title}:\n Parallelism:\t{policy.get('Parallelism', 0)}\n"
@@ -117,6 +123,10 @@ def _format_policy(title: str, policy: Document | None) -> str:
 
 
 def _format_container(container: Document) -> str:
+    """Format the image and any args, env, dir, init, user, privileges, mounts and files.
+
+    Files are the configs and secrets.
+    """
     text = f"ContainerSpec:\n Image:\t\t{container.get('Image', '')}\n"
     if container.get("Args"):
         text += f" Args:\t\t{' '.join(container['Args'])} \n"
@@ -166,6 +176,7 @@ def _format_privileges(container: Document) -> str:
 
 
 def _format_log_driver(driver: Document | None) -> str:
+    """Format the log driver and its sorted options, then a blank line; "" for None."""
     if driver is None:
         return ""
     text = f"Log Driver:\n Name:\t\t{driver.get('Name', '')}\n"
@@ -176,6 +187,7 @@ def _format_log_driver(driver: Document | None) -> str:
 
 
 def _format_resources(resources: Document) -> str:
+    """Format the nonzero CPU, memory and PID reservations and limits, always with a heading."""
     text = ""
     for key in ("Reservations", "Limits"):
         amounts = resources.get(key) or {}
@@ -192,6 +204,10 @@ def _format_resources(resources: Document) -> str:
 
 
 def _format_networks(client: Client, networks: Any) -> str:
+    """Return a line with the networks' names, fetched from the engine; "" if there are none.
+
+    A network that cannot be fetched is shown by its ID.
+    """
     if not networks:
         return ""
     names = []
@@ -204,6 +220,7 @@ def _format_networks(client: Client, networks: Any) -> str:
 
 
 def _format_ports(ports: Any) -> str:
+    """Format each port's published port, protocol, target and mode; "" if there are none."""
     if not ports:
         return ""
     text = "Ports:\n"
@@ -218,6 +235,7 @@ def _format_ports(ports: Any) -> str:
 
 
 def _format_health(health: Document | None) -> str:
+    """Format a health check's timings, retries and test; "" for None."""
     if health is None:
         return ""
     interval, start, timeout = (
@@ -233,6 +251,7 @@ def _format_health(health: Document | None) -> str:
 
 
 def run_service_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    """Print services with their defaults, as JSON or with --pretty as text; return the status."""
     def get(name: str) -> Any:
         if (
             service := context.client.find(service_path(name), [("insertDefaults", "true")])

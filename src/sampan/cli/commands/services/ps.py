@@ -45,7 +45,10 @@ class IdResolver:
         return self._names[key]
 
     def _fetch_name(self, kind: str, identifier: str) -> str:
-        """Fetch a service's or node's name from the engine, falling back to its id."""
+        """Fetch a service's or node's name from the engine, falling back to its id.
+
+        A node without a name uses its hostname.
+        """
         query = [("insertDefaults", "false")] if kind == "services" else []
         try:
             document = self._client.get(f"/{kind}/{quote(identifier)}", query)
@@ -58,13 +61,17 @@ class IdResolver:
 
 
 def format_task_name(task: Task, resolver: IdResolver) -> str:
-    """Return a task's name: `service.slot`, or `service.node` if it has no slot."""
+    """Return a task's name: `service.slot`, or `service.node` if it has no slot.
+
+    A task without a service is named by its ID.
+    """
     service = resolver.resolve_service(task.get("ServiceID", ""))
     slot = task.get("Slot") or task.get("NodeID", "")
     return f"{service}.{slot}" if service else str(task["ID"])
 
 
 def _format_error(task: Task, *, no_trunc: bool) -> str:
+    """Return the task's error in quotes, shortened unless `no_trunc`; "" if it has none."""
     error = task["Status"].get("Err", "")
     if not error:
         return ""
@@ -72,12 +79,14 @@ def _format_error(task: Task, *, no_trunc: bool) -> str:
 
 
 def _format_image(task: Task, *, no_trunc: bool) -> str:
+    """Return the image without `docker.io/` and `library/`; only `no_trunc` keeps its digest."""
     image = str((task["Spec"].get("ContainerSpec") or {}).get("Image", ""))
     image = image.removeprefix("docker.io/").removeprefix("library/")
     return image if no_trunc else image.partition("@")[0]
 
 
 def _format_state(task: Task) -> str:
+    """Return the task's state and its age, such as "Running 5 minutes ago"."""
     status = task["Status"]
     since = format_human_duration(
         max(0.0, time.time() - parse_seconds(status.get("Timestamp", "")))
@@ -111,7 +120,11 @@ def make_listing(names: dict[str, str], nodes: dict[str, str], *, no_trunc: bool
 def print_tasks(
     context: Context, tasks: list[Task], flags: Flags, *, full_ids: bool = False
 ) -> None:
-    """Sort `tasks` in place, and print them for `service ps`, `node ps` or `stack ps`."""
+    """Sort `tasks` in place, and print them for `service ps`, `node ps` or `stack ps`.
+
+    They are sorted by name, newest first within a slot. --quiet prints only IDs, unless there is a
+    custom --format. The default format is the client config's `tasksFormat`.
+    """
     no_trunc = full_ids or flags.get_bool("no-trunc")
     format_text = flags.get_text("format")
     resolver = IdResolver(context.client, enabled=not flags.get_bool("no-resolve"))
@@ -149,6 +162,11 @@ def list_tasks(context: Context, filters: dict[str, list[str]]) -> list[Task]:
 
 
 def run_service_ps(context: Context, flags: Flags, names: list[str]) -> None:
+    """List the tasks of services given by ID, name or ID prefix; --quiet prints full IDs.
+
+    With the default table, autoscaling details go to stderr. Raises Exit afterwards if a service
+    was not found.
+    """
     client = context.client
     services = []
     missing = []
@@ -173,7 +191,7 @@ def run_service_ps(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def _print_scaling(context: Context, services: list[dict[str, Any]]) -> None:
-    """Print the services' last autoscaling to standard error, apart from the table."""
+    """Print the services' load and last autoscaling to standard error, apart from the table."""
     for service in services:
         if load := service.get("Load"):
             context.err(f"{service['Spec']['Name']} load: {load}\n")
@@ -209,6 +227,7 @@ def _resolve_self_filter(context: Context, filters: dict[str, list[str]]) -> dic
 
 
 def run_node_ps(context: Context, flags: Flags, names: list[str]) -> None:
+    """List the tasks of nodes, by default this one; raise Exit afterwards for unknown nodes."""
     from sampan.cli.commands.nodes.subcommands import node_path, resolve_self
 
     tasks: list[Task] = []

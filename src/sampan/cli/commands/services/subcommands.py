@@ -24,6 +24,7 @@ def service_path(name: str, suffix: str = "") -> str:
 
 
 def get_service(context: Context, name: str) -> Document:
+    """Fetch a service without inserted defaults. Raises EngineError if it does not exist."""
     service: Document = context.client.get(service_path(name), [("insertDefaults", "false")])
     return service
 
@@ -62,7 +63,11 @@ def wait_unless_detached(
 
 
 def run_service_create(context: Context, flags: Flags, args: list[str]) -> None:
-    """Create a service, print its ID, and wait for convergence unless --detach is set."""
+    """Create a service, print its ID, and wait for convergence unless --detach is set.
+
+    The image is pinned to its digest unless --no-resolve-image is set; a failed lookup is a
+    warning.
+    """
     from sampan.cli.serviceflags.creation import make_service_spec
     from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 
@@ -78,7 +83,8 @@ def run_service_create(context: Context, flags: Flags, args: list[str]) -> None:
 def run_service_update(context: Context, flags: Flags, args: list[str]) -> None:
     """Update or roll back a service, and wait for convergence unless --detach is set.
 
-    While waiting, raises Exit if the update is paused or rolled back.
+    Prints its name. The image is resolved again only with --image. Raises Exit if --rollback has
+    other update flags, or, while waiting, if the update is paused or rolled back.
     """
     if flags.get_bool("rollback"):
         given_flags = {flag.name for flag in UPDATE_FLAGS if flags.is_set(flag.name)}
@@ -104,6 +110,7 @@ def run_service_update(context: Context, flags: Flags, args: list[str]) -> None:
 
 
 def run_service_rollback(context: Context, flags: Flags, args: list[str]) -> None:
+    """Revert a service to its previous spec, print its name, and wait unless --detach is set."""
     service = get_service(context, args[0])
     post_update(context, service, {}, ("rollback", "previous"))
     context.println(args[0])
@@ -137,7 +144,8 @@ def run_service_scale(context: Context, flags: Flags, args: list[str]) -> int:
 
 
 def _scale_service(context: Context, name: str, count: int) -> str:
-    """Set a service's number of replicas or completions, print it, and return the service's ID.
+    """Set a service's replicas or completions, print the count, and return the service's ID.
+
     Raises SampanError for a global service.
     """
     service = get_service(context, name)
@@ -154,7 +162,11 @@ def _scale_service(context: Context, name: str, count: int) -> str:
 
 
 def run_service_rebalance(context: Context, flags: Flags, names: list[str]) -> int:
-    """Rebalance each service's tasks, and wait for convergence unless --detach is set."""
+    """Rebalance each service's tasks, and wait for convergence unless --detach is set.
+
+    Prints how many tasks move, and waits only for services with moves. Returns 1 if any request
+    fails.
+    """
     moved: list[str] = []
 
     def rebalance(name: str) -> str:

@@ -34,6 +34,7 @@ CHANGES_STATUS = 2
 
 
 def _check_stack_name(name: str) -> None:
+    """Raise Exit if the name is empty, or starts or ends with a quote or a space."""
     if not name or name.strip("'\" ") != name:
         raise Exit(1, f"invalid stack name: {name!r}")
 
@@ -41,8 +42,8 @@ def _check_stack_name(name: str) -> None:
 def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
     """Deploy a stack. --prune first removes services that are no longer in its files.
 
-    A dry run prints the plan and returns 2 if anything would change. Raises Exit unless this node
-    is a swarm manager.
+    With --detach=false, waits for each service to converge. A dry run prints the plan and returns 2
+    if anything would change. Raises Exit unless this node is a swarm manager.
     """
     name = args[0]
     _check_stack_name(name)
@@ -92,7 +93,10 @@ def _create_networks(context: Context, project: Project) -> None:
 
 
 def _deploy_files(context: Context, project: Project, kind: str) -> None:
-    """Create or update the stack's secrets or configs; `kind` is "secret" or "config"."""
+    """Create or update the stack's secrets or configs; `kind` is "secret" or "config".
+
+    Existing ones are always updated, and only creations are printed.
+    """
     for body, existing in pair_files(context.client, project, kind):
         if existing is None:
             context.println(f"Creating {kind} {body['Name']}")
@@ -103,7 +107,10 @@ def _deploy_files(context: Context, project: Project, kind: str) -> None:
 
 
 def _deploy_services(context: Context, flags: Flags, project: Project, policy: str) -> list[str]:
-    """Create or update the stack's services, and return their ids."""
+    """Create or update the stack's services, and return their ids.
+
+    Prints each action and any image warning. Unchanged services are updated too.
+    """
     identifiers: dict[tuple[str, str], str] = {}
 
     def get_file_id(kind: str, name: str) -> str:

@@ -40,7 +40,8 @@ def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
 def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = True) -> Project:
     """Load a stack's files, and print their warnings.
 
-    Raises Exit if no file is given, and ComposeError for keys that a swarm doesn't support.
+    With several files, the last entry for a published port replaces earlier ones. Raises Exit if no
+    file is given, and ComposeError for keys that a swarm doesn't support.
     """
     options = make_load_options(context, flags, name)
     loaded = load_tree(replace(options, normalise=False))
@@ -82,6 +83,7 @@ def _override_ports(service: ComposeService) -> ComposeService:
 
 
 def run_stack_config(context: Context, flags: Flags, _args: list[str]) -> None:
+    """Print the merged files in the stack format; --skip-interpolation prints the merged tree."""
     if flags.get_bool("skip-interpolation"):
         options = replace(
             make_load_options(context, flags, PLACEHOLDER_NAME), interpolate=False, normalise=False

@@ -14,6 +14,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_stack_ls(context: Context, flags: Flags, _args: list[str]) -> None:
+    """List the stacks that have services, by name, with their service counts."""
     query = encode_filters({"label": [NAMESPACE_LABEL]})
     counts: dict[str, int] = {}
     for service in context.client.get("/services", query):
@@ -35,6 +36,7 @@ def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
 
 
 def run_stack_ps(context: Context, flags: Flags, args: list[str]) -> None:
+    """List a stack's tasks. Raises Exit if none match."""
     tasks = list_tasks(context, _add_stack_filter(flags, args[0]))
     if not tasks:
         raise Exit(1, f"nothing found in stack: {args[0]}")
@@ -42,6 +44,7 @@ def run_stack_ps(context: Context, flags: Flags, args: list[str]) -> None:
 
 
 def run_stack_services(context: Context, flags: Flags, args: list[str]) -> None:
+    """List a stack's services; if it has none, only print a notice to stderr."""
     if list_stack_objects(context.client, "services", args[0]):
         print_services(context, flags, _add_stack_filter(flags, args[0]))
     else:

@@ -21,7 +21,8 @@ TERMINAL_STATES = frozenset({"complete", "shutdown", "failed", "rejected", "remo
 def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """Remove each stack's objects, and return 1 if any removal fails.
 
-    With --detach=false, waits for the stack's tasks to terminate.
+    An empty stack only prints a notice. With --detach=false, waits for the stack's tasks to
+    terminate.
     """
     status = 0
     for name in names:

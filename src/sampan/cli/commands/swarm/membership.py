@@ -52,6 +52,7 @@ _COMMON_FLAGS = (
 
 
 def run_swarm_init(context: Context, flags: Flags, _args: list[str]) -> None:
+    """Create a swarm and print how to join it; with --autolock, also print the unlock key."""
     spec: dict[str, Any] = {
         "Labels": None,
         "Orchestration": {},
@@ -87,6 +88,7 @@ def run_swarm_init(context: Context, flags: Flags, _args: list[str]) -> None:
 
 
 def run_swarm_join(context: Context, flags: Flags, args: list[str]) -> None:
+    """Join the swarm at the given address, and print this node's role."""
     body = {
         "ListenAddr": flags.get_text("listen-addr"),
         "AdvertiseAddr": flags.get_text("advertise-addr"),
@@ -107,6 +109,10 @@ def run_swarm_leave(context: Context, flags: Flags, _args: list[str]) -> None:
 
 
 def run_swarm_unlock(context: Context, _flags: Flags, _args: list[str]) -> None:
+    """Unlock this manager with a key from a hidden prompt, or from the first line of stdin.
+
+    Raises Exit if the node is not in a swarm, or is not locked.
+    """
     state = (context.client.get("/info").get("Swarm") or {}).get("LocalNodeState", "")
     if state == "inactive":
         raise Exit(1, "Error: This node is not part of a swarm")

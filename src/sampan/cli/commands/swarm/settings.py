@@ -17,6 +17,10 @@ POLL_INTERVAL_S = 0.2
 
 
 def run_swarm_update(context: Context, flags: Flags, _args: list[str]) -> None:
+    """Update the swarm's settings; print the unlock key if this turns autolock on.
+
+    Raises Exit if no flag is given.
+    """
     if not any(flags.is_set(flag.name) for flag in UPDATE.flags):
         raise Exit(1, "you must provide one or more flags when using this command")
     client = context.client
@@ -33,7 +37,8 @@ def run_swarm_update(context: Context, flags: Flags, _args: list[str]) -> None:
 def run_swarm_ca(context: Context, flags: Flags, _args: list[str]) -> None:
     """Print the root CA certificate, after rotating it if --rotate is set.
 
-    With --detach, start the rotation and return without printing.
+    With --detach, starts the rotation and returns without printing. Raises Exit for CA flags
+    without --rotate, or for --ca-key without --ca-cert.
     """
     client = context.client
     swarm = client.get("/swarm")
@@ -70,6 +75,7 @@ def _wait_for_rotation(client: Client) -> str:
 
 
 def _read_pem(path: str) -> str:
+    """Return the ASCII text of a file. Raises ValueError if it cannot be read."""
     from pathlib import Path
 
     try:

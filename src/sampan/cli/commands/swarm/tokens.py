@@ -42,6 +42,10 @@ def update_swarm(client: Client, swarm: dict[str, Any], rotate: str = "") -> Non
 
 
 def run_swarm_join_token(context: Context, flags: Flags, args: list[str]) -> None:
+    """Print a role's join command, or with --quiet its token; --rotate replaces it first.
+
+    Raises Exit for an unknown role.
+    """
     role = args[0]
     client = context.client
     if role not in ROLES:
@@ -59,6 +63,10 @@ def run_swarm_join_token(context: Context, flags: Flags, args: list[str]) -> Non
 
 
 def run_swarm_unlock_key(context: Context, flags: Flags, _args: list[str]) -> None:
+    """Print the unlock key, with instructions unless --quiet; --rotate replaces it first.
+
+    Raises Exit if there is no key, or for --rotate without autolock.
+    """
     client = context.client
     if flags.get_bool("rotate"):
         swarm = client.get("/swarm")

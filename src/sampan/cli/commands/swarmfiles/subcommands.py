@@ -26,6 +26,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _read_content(path: str) -> bytes:
+    """Read a file, or stdin for "-". Raises Exit if the file cannot be read."""
     if path == "-":
         return sys.stdin.buffer.read()
     try:
@@ -38,7 +39,10 @@ def _read_content(path: str) -> bytes:
 
 
 def format_file(item: dict[str, Any], kind: str) -> str:
-    """Format a secret or config for `inspect --pretty`."""
+    """Format a secret or config for `inspect --pretty`.
+
+    Lists its editions, if any. A config's data is included; a secret's never is.
+    """
     spec = item["Spec"]
     is_secret = kind == "secret"  # Docker aligns secrets with spaces
     gap = " " * 14 if is_secret else "\t\t\t"
@@ -68,7 +72,10 @@ class SwarmFileCommands:
         return f"/{self.name}s/{quote(name)}"
 
     def create(self, context: Context, flags: Flags, args: list[str]) -> None:
-        """Create a secret or config from a file or stdin, and print its id."""
+        """Create a secret or config from a file or stdin, and print its id.
+
+        Raises Exit unless exactly one of a file and --driver is given.
+        """
         driver = flags.get_text("driver")
         if driver and len(args) > 1:
             raise Exit(1, "when using secret driver secret data must be empty")
@@ -94,7 +101,10 @@ class SwarmFileCommands:
         )
 
     def list_all(self, context: Context, flags: Flags, _args: list[str]) -> None:
-        """List the secrets or configs, sorted by name."""
+        """List the secrets or configs, sorted by name.
+
+        The default format is the client config's `secretFormat` or `configFormat`.
+        """
         query = encode_filters(flags.get_filters())
         items = context.client.get(f"/{self.name}s", query)
         items.sort(key=lambda item: make_natural_key(item["Spec"]["Name"]))
@@ -151,7 +161,7 @@ class SwarmFileCommands:
         context.println(name)
 
     def remove(self, context: Context, _flags: Flags, names: list[str]) -> int:
-        """Remove the named secrets or configs."""
+        """Remove secrets or configs, print each name or error, and return 1 if any fails."""
         return for_each(
             context, names, lambda name: context.client.delete(self.make_path(name)) or name
         )

@@ -23,6 +23,7 @@ CACHE_FIELDS = ("ID", "CacheType", "Size", "CreatedSince", "LastUsedSince", "Usa
 
 
 def _format_reclaimable(size_bytes: int, total_bytes: int) -> str:
+    """Format a size with its share of the total, such as "1.2GB (40%)"; no share if that is 0."""
     text = format_human_size(size_bytes)
     return f"{text} ({size_bytes * 100 // total_bytes}%)" if total_bytes > 0 else text
 
@@ -33,6 +34,7 @@ def _make_row(kind: str, count: int, active: int, size_bytes: int, reclaimable: 
 
 
 def _make_images_row(usage: Usage) -> list[str]:
+    """Return the Images row; all but the unshared size of images in use is reclaimable."""
     entries = usage.get("Images") or []
     total = usage.get("LayersSize") or 0
     used = sum(
@@ -47,6 +49,7 @@ def _make_images_row(usage: Usage) -> list[str]:
 
 
 def _make_containers_row(usage: Usage) -> list[str]:
+    """Return the Containers row: writable layer sizes, reclaimable unless in ACTIVE_STATES."""
     entries = usage.get("Containers") or []
     total = sum(item.get("SizeRw") or 0 for item in entries)
     reclaimable = sum(
@@ -59,6 +62,10 @@ def _make_containers_row(usage: Usage) -> list[str]:
 
 
 def _make_volumes_row(usage: Usage) -> list[str]:
+    """Return the Local Volumes row; unreferenced volumes are reclaimable.
+
+    The total includes the snapshots of bind mounts.
+    """
     entries = usage.get("Volumes") or []
     sizes = [(item.get("UsageData") or {}).get("Size", 0) for item in entries]
     counts = [(item.get("UsageData") or {}).get("RefCount", 0) for item in entries]
@@ -73,6 +80,7 @@ def _make_volumes_row(usage: Usage) -> list[str]:
 
 
 def _make_cache_row(usage: Usage) -> list[str]:
+    """Return the Build Cache row; its sizes exclude shared records, and have no percentage."""
     cache_records = usage.get("BuildCache") or []
     total = sum(item["Size"] for item in cache_records if not item.get("Shared"))
     used = sum(
@@ -142,6 +150,7 @@ def _list_verbose_items(usage: Usage) -> dict[str, list[Any]]:
 
 
 def _format_verbose_text(usage: Usage) -> str:
+    """Format the titled tables of images, containers, volumes and build cache."""
     listings = _make_verbose_listings(full_ids=False)
     items = _list_verbose_items(usage)
     cache = format_human_size(sum(item["Size"] for item in items["BuildCache"]))
@@ -175,6 +184,10 @@ def _render_verbose(usage: Usage, format_text: str) -> str:
 
 
 def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Print the disk usage by kind, or with --verbose by object.
+
+    Without --format, the summary adds a Trash row if the trash is not empty.
+    """
     usage = context.client.get("/system/df")
     format_text = flags.get_text("format")
     if flags.get_bool("verbose"):

@@ -33,6 +33,7 @@ def _send_input(stream: SocketStream) -> None:
 
 
 def run_system_dial_stdio(context: Context, _flags: Flags, _arguments: list[str]) -> int:
+    """Relay stdin and stdout to the engine until it closes; return 1 on an I/O error, else 0."""
     stream = dial(context.get_endpoint())
     _thread.start_new_thread(_send_input, (stream,))
     try:

@@ -17,6 +17,7 @@ _MAX_PASSWORD_BYTES = 72  # bcrypt ignores the rest
 
 
 def _format_targets(item: dict[str, Any]) -> str:
+    """Return a domain's redirect, or its `container:port` targets and any "(login)" mark."""
     if item.get("Redirect"):
         return f"redirects to {item['Redirect']}"
     targets = ", ".join(f"{target['Container']}:{target['Port']}" for target in item["Targets"])
@@ -24,12 +25,14 @@ def _format_targets(item: dict[str, Any]) -> str:
 
 
 def _format_certificate(item: dict[str, Any]) -> str:
+    """Return "ISSUER, until DATE", or "none yet"; "" for a row without a domain."""
     if not item["Name"]:  # a file that belongs to no domain
         return ""
     return f"{item['Issuer']}, until {item['Expires'][:10]}" if item["Expires"] else "none yet"
 
 
 def _format_files(item: dict[str, Any]) -> str:
+    """Join the base names of the domain's files with commas."""
     return ", ".join(path.rpartition("/")[2] for path in item.get("Files", ()))
 
 
@@ -43,6 +46,10 @@ _COLUMNS: dict[str, Any] = {
 
 
 def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the served domains, then print the engine's notice, if any, to stderr.
+
+    Raises EngineTooOld if the engine does not support domains.
+    """
     context.client.require(features.DOMAINS, "domains")
     listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
     rows = context.client.get("/sampan/domains")

@@ -34,7 +34,8 @@ _LEGACY_FIELD_DEFAULTS = {"status": "", "id": "", "from": ""}
 def parse_time_flag(text: str) -> str:
     """Convert `--since` or `--until` to Unix time. Raises InvalidArgument.
 
-    Durations count back from now, a time without a zone is local, and "0" is the beginning of time.
+    Durations, which may use `d` for days, count back from now. A time without a zone is local.
+    Numbers and "" are returned unchanged, so "0" is the beginning of time.
     """
     from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
     from sampan.lib.go.gotime import now_ns, parse_ns
@@ -75,6 +76,7 @@ def read_time_query(flags: Flags) -> list[tuple[str, str]]:
 
 
 def _format_local_time(event: dict[str, Any]) -> str:
+    """Return the event's local time in RFC 3339 format with nine decimals."""
     nanos = event.get("timeNano") or event.get("time", 0) * 10**9
     seconds, fraction = divmod(nanos, 10**9)
     local = time.localtime(seconds)
@@ -84,6 +86,7 @@ def _format_local_time(event: dict[str, Any]) -> str:
 
 
 def _format_line(event: dict[str, Any]) -> str:
+    """Return `TIME TYPE ACTION ID`, then any `by WHO` and the sorted attributes in parentheses."""
     attributes = event["Actor"].get("Attributes") or {}
     pairs = ", ".join(f"{key}={attributes[key]}" for key in sorted(attributes))
     line = f"{_format_local_time(event)} {event['Type']} {event['Action']} {event['Actor']['ID']}"
@@ -92,7 +95,10 @@ def _format_line(event: dict[str, Any]) -> str:
 
 
 def _parse_format(text: str) -> Template | None:
-    """Parse `--format` as a Go template; return None for "" and "json"."""
+    """Parse `--format` as a Go template; return None for "" and "json".
+
+    Raises Exit with status 64 for an invalid template.
+    """
     if text in {"", "json"}:
         return None
     from sampan.lib.gotemplate.nodes import TemplateError
@@ -105,6 +111,7 @@ def _parse_format(text: str) -> Template | None:
 
 
 def _to_go_struct(event: dict[str, Any]) -> object:
+    """Wrap an event for a template: Go field names work too, and missing legacy fields are ""."""
     from sampan.lib.gotemplate.values import GoStruct
 
     actor = event["Actor"]
@@ -114,6 +121,10 @@ def _to_go_struct(event: dict[str, Any]) -> object:
 
 
 def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Print the engine's events as lines, JSON or with a template, until the stream ends.
+
+    --who raises EngineTooOld if the engine has no recorder.
+    """
     query = read_time_query(flags) + encode_filters(flags.get_filters())
     if flags.get_bool("who"):
         context.client.require(RECORDER, "events --who")

@@ -37,6 +37,7 @@ def _format_counts(info: Info) -> str:
 
 
 def _format_drivers(info: Info) -> str:
+    """Format the server version, storage, logging and cgroup drivers, plugins and CDI devices."""
     text = _format_set_fields(
         info, ("Server Version", "ServerVersion"), ("Storage Driver", "Driver")
     )
@@ -65,6 +66,10 @@ def _format_drivers(info: Info) -> str:
 
 
 def _format_swarm(info: Info) -> str:
+    """Format the swarm state, and for a member its node details and manager addresses.
+
+    A manager also gets the cluster's settings. A locked node shows only its state.
+    """
     swarm = info.get("Swarm") or {}
     state = swarm.get("LocalNodeState", "")
     text = _format_line("Swarm", state)
@@ -88,6 +93,7 @@ def _format_swarm(info: Info) -> str:
 
 
 def _format_cluster(cluster: Info) -> str:
+    """Format the swarm's address pool, orchestration, Raft, dispatcher, CA and lock settings."""
 
     spec = cluster.get("Spec") or {}
     orchestration = spec.get("Orchestration") or {}
@@ -118,6 +124,7 @@ def _format_cluster(cluster: Info) -> str:
 
 
 def _format_runtimes(info: Info) -> str:
+    """Format the runtimes, the init binary and the component versions that are set."""
     text = ""
     if info.get("Runtimes"):
         text += _format_line("Runtimes", " ".join(sorted(info["Runtimes"])))
@@ -134,6 +141,7 @@ def _format_runtimes(info: Info) -> str:
 
 
 def _format_security(info: Info) -> str:
+    """Format each security option's name with its settings below it; "" if there are none."""
     options = info.get("SecurityOptions") or ()
     if not options:
         return ""
@@ -217,6 +225,7 @@ def format_server(info: Info) -> str:
 
 
 def _describe_client(context: Context) -> dict[str, Any]:
+    """Return the client's `Version`, `Context`, `Debug` and an empty `Plugins` list."""
     return {
         "Version": get_version(),
         "Context": context.context_name,
@@ -226,6 +235,10 @@ def _describe_client(context: Context) -> dict[str, Any]:
 
 
 def run_info(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """Print client and engine information, then the engine's warnings to stderr.
+
+    With --format, the document has the client under `ClientInfo`, and no warnings are printed.
+    """
     info = context.client.get("/info")
     client = _describe_client(context)
     format_text = flags.get_text("format")

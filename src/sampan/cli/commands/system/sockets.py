@@ -19,6 +19,7 @@ _COLUMNS: dict[str, Any] = {
 
 
 def run_create(context: Context, flags: Flags, names: list[str]) -> None:
+    """Create a restricted socket and print its path. Raises Exit without --for."""
     if not flags.get_text("for"):
         raise Exit(1, "specify the access level: --for discover, watch or restart")
     context.client.require(RESTRICTED_SOCKETS, "socket create")

@@ -21,6 +21,7 @@ def _parse_version(version: str) -> tuple[int, ...]:
 
 
 def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[str, Any]:
+    """Return the client's fields of `version`; `ApiVersion` is capped at the server's."""
     import platform
 
     from sampan.lib import build_info
@@ -60,6 +61,7 @@ def _format_line(label: str, value: object, indent: int) -> str:
 
 
 def _format_client(client: dict[str, Any]) -> str:
+    """Format the Client section; a lowered API version shows "(downgraded from ...)"."""
     api_version = client["ApiVersion"]
     default = client["DefaultAPIVersion"]
     api = api_version if api_version == default else f"{api_version} (downgraded from {default})"
@@ -76,6 +78,7 @@ def _format_client(client: dict[str, Any]) -> str:
 
 
 def _format_component(name: str, version: str, details: dict[str, Any]) -> str:
+    """Format a server component's version, followed by those of its details that are set."""
     lines = [f" {name}:\n", _format_line("Version", version, 2)]
     if "ApiVersion" in details:
         min_version = details.get("MinAPIVersion", "")
@@ -103,6 +106,7 @@ def _format_component(name: str, version: str, details: dict[str, Any]) -> str:
 
 
 def _format_server(server: dict[str, Any]) -> str:
+    """Format the Server section; without `Components`, the server itself is one named Engine."""
     title = (server.get("Platform") or {}).get("Name") or ""
     text = f"\nServer: {title}".rstrip() + "\n"
     components = server.get("Components") or [

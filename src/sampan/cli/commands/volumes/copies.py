@@ -23,6 +23,7 @@ _SNAPSHOT_COLUMNS: Columns = {
 
 
 def _make_query(flags: Flags, **values: str) -> list[tuple[str, str]]:
+    """Return `values` as query parameters, plus `pause` as "1" or "0" from --pause."""
     return [*values.items(), ("pause", "1" if flags.get_bool("pause") else "0")]
 
 
@@ -52,7 +53,11 @@ def _run_copy_operation(
 
 
 def run_snapshot(context: Context, flags: Flags, args: list[str]) -> int:
-    """Create a volume snapshot, list snapshots with --list, or delete one with --rm."""
+    """Create a volume snapshot, list snapshots with --list, or delete one with --rm.
+
+    Creating and deleting print the snapshot's name. Raises Exit for --format without --list, and
+    for --rm without a name or with --list.
+    """
     volume, name = (*args, "")[:2]
     path = f"/volumes/{quote(volume)}/snapshots"
     if flags.is_set("format") and not flags.get_bool("list"):
@@ -81,6 +86,10 @@ def run_rollback(context: Context, _flags: Flags, args: list[str]) -> int:
 
 
 def run_clone(context: Context, flags: Flags, args: list[str]) -> int:
+    """Copy a volume or one of its snapshots to a new volume, and print the new name.
+
+    First warns about Caddy files that may restrict access to the original but not to the clone.
+    """
     query = _make_query(flags, to=args[1], snapshot=flags.get_text("snapshot"))
     if context.client.has_feature(features.DOMAINS):
         _warn_of_caddy_files(context, args[0])
@@ -116,6 +125,10 @@ def run_rename(context: Context, _flags: Flags, args: list[str]) -> None:
 
 
 def run_export(context: Context, flags: Flags, args: list[str]) -> None:
+    """Write a volume as a tar archive to --output or stdout.
+
+    Raises Exit if the archive would go to a terminal.
+    """
     target = flags.get_text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
@@ -124,6 +137,7 @@ def run_export(context: Context, flags: Flags, args: list[str]) -> None:
 
 
 def run_import(context: Context, _flags: Flags, args: list[str]) -> None:
+    """Import a tar archive from a file, or stdin for "-", into a volume, and print its name."""
     path = f"/volumes/{quote(args[0])}/import"
     headers = {"Content-Type": "application/x-tar"}
     with open_input(args[1]) as file:

@@ -42,6 +42,7 @@ def make_listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
 
 
 def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List volumes in natural order of name; the default format is `volumesFormat`."""
     query = encode_filters(flags.get_filters())
     volumes = context.client.get("/volumes", query).get("Volumes") or []
     volumes.sort(key=lambda volume: make_natural_key(volume["Name"]))

@@ -9,6 +9,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_volume_create(context: Context, flags: Flags, names: list[str]) -> None:
+    """Create a volume and print its name, after any warnings about its labels.
+
+    Raises Exit if the name is given both as an argument and with --name.
+    """
     body: dict[str, object] = {
         "Driver": flags.get_text("driver"),
         "DriverOpts": flags.get_map("opt"),

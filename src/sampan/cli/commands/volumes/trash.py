@@ -28,6 +28,7 @@ def call_trash_api(context: Context, path: str, query: list[tuple[str, str]] | N
 
 
 def _print_restored(context: Context, report: dict[str, Any]) -> None:
+    """Print each restored object, then hints on stderr to start containers and reschedule jobs."""
     for item in report["Items"]:
         context.out(f"Restored {item['Type']} {item['Name']}\n")
     names = [item["Name"] for item in report["Items"] if item["Type"] == "container"]
@@ -43,10 +44,12 @@ def _print_restored(context: Context, report: dict[str, Any]) -> None:
 
 
 def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> None:
+    """Restore what the last removal moved to the trash, and print each object."""
     _print_restored(context, call_trash_api(context, "/trash/undo", []))
 
 
 def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
+    """Restore the named objects and print them; --replace needs an engine that supports it."""
     if flags.get_bool("replace"):
         context.client.require(TRASH_REPLACE, "trash restore --replace")
     query = [*(("name", name) for name in names), ("as", flags.get_text("as"))]
@@ -71,6 +74,10 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> None:
+    """Permanently delete the named objects, by default all, and print the reclaimed space.
+
+    Prompts unless --force is set.
+    """
     description = ", ".join(names) or "everything in the trash"
     if flags.get_bool("force") or context.confirm(
         f"WARNING! This will permanently delete {description}."

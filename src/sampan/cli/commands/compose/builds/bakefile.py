@@ -22,7 +22,11 @@ def format_bake_file(
     services: Sequence[ComposeService],
     overrides: Mapping[str, Any],
 ) -> str:
-    """Return the services' builds as a JSON bake file; `overrides` is set in every target."""
+    """Return the services' builds as a JSON bake file; `overrides` is set in every target.
+
+    Its `args` are merged with the target's. Services that are used as contexts get targets too, but
+    are not in the default group. Empty values are omitted.
+    """
     built = order_builds(project, services)
     requested = [service.name for service in services]
     targets = {}
@@ -62,7 +66,7 @@ def _make_target(project: Project, service: ComposeService, build: BuildSection)
 
 
 def _list_attestations(build: BuildSection) -> list[str]:
-    """Return the build's provenance and SBOM settings as `type=...` strings."""
+    """Return the build's enabled provenance and SBOM settings as `type=...` strings."""
     settings = {"provenance": build.provenance, "sbom": build.sbom}
     return [
         f"type={kind}" if text == "true" else f"type={kind},{text}"

@@ -15,7 +15,8 @@ FORWARDED_FLAGS = ("check", "no-cache", "pull", "push", "quiet")
 def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Build the selected services, or print a bake file with --print.
 
-    A dry run only lists the builds, and returns 2 if there are any.
+    Only warns if no service has a build section. A dry run only lists the builds, and returns 2 if
+    there are any. Raises Exit for a builder other than "default", or at the first failed build.
     """
     if flags.is_set("progress"):
         context.flags.store(PROGRESS_FLAG, flags.get_text("progress"))

@@ -43,7 +43,10 @@ REMOTE_PREFIXES = ("http://", "https://", "git://", "git@", "ssh://", "github.co
 
 
 def order_builds(project: Project, services: Sequence[ComposeService]) -> list[ComposeService]:
-    """Return the services to build, each after those that it uses as a context."""
+    """Return the services to build, each after those that it uses as a context.
+
+    Those are added if they are not in `services`. Services without a build section are dropped.
+    """
     ordered: list[ComposeService] = []
 
     def visit(service: ComposeService) -> None:
@@ -87,9 +90,9 @@ def build_services(
 ) -> None:
     """Build the services' images sequentially, logging to stdout.
 
-    `extra_args` are flags for every build. With `for_running`, only the platform that the
-    containers will use is built. Raises Exit at the first failed build; other errors from `build`
-    propagate.
+    `extra_args` are flags for every build, but `--push` is dropped for a service without `image`.
+    With `for_running`, only the platform that the containers will use is built. Raises Exit at the
+    first failed build; other errors from `build` propagate.
     """
     from sampan.cli.commands.images.build import BUILD
 
@@ -157,7 +160,10 @@ def _write_inline_dockerfile(text: str) -> Iterator[str]:
 
 
 def list_build_flags(project: Project, service: ComposeService, inline: str) -> list[str]:
-    """Return the service's `build` flags. `inline` is the path of an inline Dockerfile, or ""."""
+    """Return the service's `build` flags. `inline` is the path of an inline Dockerfile, or "".
+
+    The context and `--platform` are not included. `privileged` allows `security.insecure`.
+    """
     build = service.build
     assert build is not None
     args = [
@@ -213,6 +219,7 @@ def choose_platform(
 def make_image_labels(
     project: Project, service: ComposeService, build: BuildSection
 ) -> dict[str, str]:
+    """Return the build's labels, plus Compose's project, service and version labels."""
     return {
         **build.labels,
         PROJECT: project.name,
@@ -222,7 +229,10 @@ def make_image_labels(
 
 
 def _list_name_flags(project: Project, service: ComposeService, build: BuildSection) -> list[str]:
-    """Return the `--tag`, `--label` and `--build-context` flags of a service's build."""
+    """Return the `--tag`, `--label` and `--build-context` flags of a service's build.
+
+    A `service:` context becomes a `docker-image://` reference to that service's image.
+    """
     args = []
     for tag in (get_service_image_name(project, service), *build.tags):
         args += ["--tag", tag]
@@ -248,6 +258,7 @@ def _list_file_flags(build: BuildSection, inline: str) -> list[str]:
 
 
 def _list_repeated_flags(build: BuildSection) -> list[str]:
+    """Return the flags for the build's caches, no-cache stages, hosts, ulimits and SSH agents."""
     ulimits = [limit.to_api(name) for name, limit in build.ulimits.items()]
     values: dict[str, Sequence[str]] = {
         "cache-from": build.cache_from,

@@ -36,7 +36,10 @@ _REMOVING_KINDS = frozenset({ActionKind.RECREATE, ActionKind.REPLACE, ActionKind
 
 
 def plan_jobs(context: ComposeContext, project: Project, options: UpOptions) -> JobChanges | None:
-    """Check the project's jobs; return their changes, or None if there can be none."""
+    """Check the project's jobs; return their changes, or None if there can be none.
+
+    Warns about each job without a schedule.
+    """
     for name in sorted(name for name, job in project.jobs.items() if not job.schedule):
         context.warn(f'job "{name}" has no schedule: run it with `compose run {name}`')
     if not (options.plan.remove_orphans or any(job.schedule for job in project.jobs.values())):
@@ -62,10 +65,11 @@ class Deployment:
     def run(
         self, display: StepDisplay, select: Callable[[ProjectPlan], ProjectPlan] = lambda plan: plan
     ) -> tuple[PlanExecutor, ProjectPlan]:
-        """Build images, wait for any other change, then plan and apply. Return Apply and plan.
+        """Fetch images, await any other change, plan and apply; return the executor and plan.
 
-        If the client executes the plan, it runs only the actions that `select` returns. An outdated
-        plan is computed again; PlanOutdated is raised after MAX_PLAN_ATTEMPTS attempts.
+        Prints the plan's warnings. If the client executes the plan, it runs only the actions that
+        `select` returns. An outdated plan is computed again; PlanOutdated is raised after
+        MAX_PLAN_ATTEMPTS attempts.
         """
         context = self._context
         convergence = make_convergence(context, self._project, display, self._options, self._flags)
@@ -94,6 +98,11 @@ class Deployment:
     def _make_request(
         self, changes: ProjectChanges, apply: PlanExecutor, plan: ProjectPlan
     ) -> Json:
+        """Build the engine's request for a change, with a new change ID.
+
+        Its keys are `Id`, `Command`, `Last` (the last known change), `Seen` (the observed container
+        IDs) and `Target`, which includes the jobs and the atomic and wait settings.
+        """
         project = self._project
         options = self._options
         atomic = is_atomic(project, by_default=options.plan.atomic)
@@ -123,7 +132,11 @@ class Deployment:
     def _record(
         self, changes: ProjectChanges, apply: PlanExecutor, plan: ProjectPlan
     ) -> AbstractContextManager[None]:
-        """Return a context manager that records a client-executed change on the engine."""
+        """Return a context manager that records a client-executed change on the engine.
+
+        It also holds the project's lock if the plan replaces or removes containers, or changes the
+        jobs of a project that has containers.
+        """
         request = self._make_request(changes, apply, plan)
         # The engine must see the containers and jobs that a rollback would restore.
         has_jobs = request["Target"]["Jobs"] and request["Seen"]

@@ -27,6 +27,7 @@ _COLUMNS: Columns = {
 
 
 def format_image(previous: Json) -> str:
+    """Return a previous version's image as `NAME (SHORT_ID)`."""
     return f"{previous['Config']['Image']} ({shorten_id(previous['Images'][0])})"
 
 
@@ -54,11 +55,15 @@ def _convert_change(change: Json) -> Json:
 
 
 def _format_failure(reason: str, differences: str = "") -> str:
+    """Return `FAILED (reason) differences`, with the reason shortened to 120 characters."""
     return f"FAILED ({textwrap.shorten(reason, 120, placeholder=' ...')}) {differences}"
 
 
 def _list_rows(release: Json, names: list[str]) -> Iterator[Json]:
-    """Yield one row for a release's changed services, and one row per failed service."""
+    """Yield one row for a release's changed services, and one row per failed service.
+
+    `names`, if any, limits the services. A row is the release plus `Services`, `Images` and `Text`.
+    """
     changed = {
         name: text for name, text in release["Changed"].items() if not names or name in names
     }
@@ -81,6 +86,10 @@ def _list_rows(release: Json, names: list[str]) -> Iterator[Json]:
 
 
 def run_compose_history(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """Print the project's releases and failed changes, newest first, limited to `names`.
+
+    `--format json` prints one whole release per line. An older engine's history is converted.
+    """
     project = context.get_project_name()
     changes = ProjectChanges(context.api, project, StepDisplay(), context.warn)
     if changes.refresh_head():

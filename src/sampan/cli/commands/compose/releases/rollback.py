@@ -28,7 +28,8 @@ from sampan.wire.extensions.features import PROJECT_CHANGES
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Roll back the project or the named services. --with-data also restores their data.
 
-    A running deploy of these services is cancelled first. A dry run prints the steps and returns 2.
+    A running deploy of these services is cancelled first. Prints a summary, and warns about missing
+    files and lost access restrictions. A dry run prints the steps and returns 2.
     """
     if flags.is_set("to"):
         context.api.client.require(PROJECT_CHANGES, "rollback --to")
@@ -68,6 +69,11 @@ def _open_changes(context: ComposeContext, display: StepDisplay) -> ProjectChang
 
 
 def _make_request(context: ComposeContext, flags: Flags, names: list[str]) -> Json:
+    """Build the rollback request, with each service's hooks and files from the Compose files.
+
+    Without a project, `Hooks` and `Archives` are empty. A service whose files cannot be read gets
+    no archive.
+    """
     hooks = {}
     archives = {}
     if project := context.find_project():
@@ -132,7 +138,10 @@ def _check_previous(
 
 
 def _print_data_restores(context: ComposeContext, result: Json) -> None:
-    """Print the snapshot to restore for each volume, and warn about volumes that are skipped."""
+    """Print the snapshot to restore for each volume, and warn about volumes that are skipped.
+
+    Also prints the age of the oldest snapshot.
+    """
     for source, snapshot in result["Snapshots"].items():
         name = describe_volume(source)
         if snapshot:
@@ -156,6 +165,7 @@ def _print_dry_run(
     removals: Collection[str] = (),
     jobs: Collection[str] = (),
 ) -> int:
+    """Print the containers to replace or remove and the jobs to revert; always return 2."""
     for name, version in previous.items():
         context.println(f"replace {name}: back to {format_image(version)}")
     for name in removals:
@@ -166,7 +176,11 @@ def _print_dry_run(
 
 
 def _roll_back_from_client(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    """Execute the rollback from the client, for engines that do not store project changes."""
+    """Execute the rollback from the client, for engines that do not store project changes.
+
+    Restores data before containers, then warns about jobs that run another image version. A dry run
+    prints the steps and returns 2.
+    """
     name = context.get_project_name()
     project = context.find_project()
     rollback = Rollback(context.api, name, names, with_data=flags.get_bool("with-data"))
