@@ -109,7 +109,11 @@ class Client:
         headers: Mapping[str, str | list[str]],
         body: bytes | Iterable[bytes] | None,
     ) -> Response | None:
-        """Write the request; return the response if the engine answered before the body's end."""
+        """Write the request and return None.
+
+        If the write fails, returns the response that the engine sent early, or raises ConnectFailed
+        if there is none.
+        """
         try:
             send_request(stream, method, target, headers, body)
         except OSError as error:
@@ -122,7 +126,7 @@ class Client:
         return None
 
     def has_feature(self, feature: str) -> bool:
-        """Return whether the engine has a feature of `lib.features`; ping it if not known yet."""
+        """Return whether the engine has the feature; ping it if it has not responded yet."""
         from contextlib import suppress
 
         from sampan.wire.extensions.features import read_features
@@ -208,7 +212,10 @@ def encode_body(body: object) -> bytes:
 
 
 def read_engine_error(response: Response) -> EngineError:
-    """Read an error response's body, and return it as an EngineError."""
+    """Read an error response's body, and return it as an EngineError.
+
+    The detail is the JSON `message`, or else the body's text, or else a note that names the status.
+    """
     body = response.read()
     detail = body.decode("utf-8", "replace").strip()
     if response.headers.get("content-type", "") == JSON_TYPE:

@@ -74,7 +74,11 @@ def send_request(
     headers: Mapping[str, str | list[str]],
     body: bytes | Iterable[bytes] | None,
 ) -> None:
-    """Write a request. An iterable body is sent chunked; a list value repeats its header."""
+    """Write a request.
+
+    An iterable body is sent chunked; a list value repeats its header. Adds `Content-Length` for a
+    bytes body, and sets it to 0 without a body except for GET and HEAD.
+    """
     head = [f"{method} {target} HTTP/1.1"]
     for name, value in headers.items():
         head += [
@@ -103,6 +107,7 @@ class Response:
     """Status, headers (names in lower case) and the body, which can be read once."""
 
     def __init__(self, stream: SocketStream, method: str, *, keeps_open: bool = False) -> None:
+        """Read the status line and headers. Raises ConnectFailed if malformed or truncated."""
         self._stream = stream
         self._keeps_open = keeps_open
         self._buffer = b""
@@ -118,13 +123,17 @@ class Response:
         self._has_no_body = method == "HEAD" or self.status in {204, 304}
 
     def _receive(self) -> bytes:
+        """Return the next bytes from the stream, or b"" at EOF. Raises ConnectFailed."""
         try:
             return self._stream.recv(_CHUNK_BYTES)
         except OSError as error:
             raise ConnectFailed("reading the response", error) from error
 
     def _read_until(self, separator: bytes = b"\r\n", eof_message: str = "unexpected EOF") -> bytes:
-        """Return the bytes before the next `separator`, and consume both."""
+        """Return the bytes before the next `separator`, and consume both.
+
+        Raises ConnectFailed at EOF, or after 1 MiB without the separator.
+        """
         while separator not in self._buffer:
             if len(self._buffer) > _MAX_HEADER_BYTES:
                 raise ConnectFailed("malformed HTTP response", "the header is too long")
@@ -153,6 +162,7 @@ class Response:
                 self.close()
 
     def _read_chunked(self) -> Iterator[bytes]:
+        """Yield the data of a chunked body, and discard its trailers."""
         while size := int(self._read_until().partition(b";")[0], 16):
             yield from self._read_fixed(size)
             self._read_until()
@@ -160,6 +170,7 @@ class Response:
             continue
 
     def _read_fixed(self, size: int) -> Iterator[bytes]:
+        """Yield the next `size` bytes as they arrive. Raises ConnectFailed at an early EOF."""
         while size > 0:
             data = self._buffer or self._receive()
             if not data:

@@ -28,7 +28,11 @@ _LOGIN_SLOT_TIMEOUT_S = 10  # a slot is held until the first response, which may
 
 
 def parse_address(address: str) -> tuple[tuple[str, ...], str]:
-    """Return the ssh arguments up to the host, and the socket path or "". Raises BadHost."""
+    """Return the ssh arguments up to the host, and the socket path or "".
+
+    The arguments disable the terminal and set a 30 s connect timeout. Raises BadHost, also for a
+    password or a name that begins with a dash.
+    """
     authority, slash, path = address.partition("://")[2].partition("/")
     user, at, host = authority.rpartition("@")
     if host.endswith("]") or ":" not in host:
@@ -67,7 +71,11 @@ class SshEngine:
         self._login_slots = threading.Semaphore(_MAX_CONCURRENT_LOGINS)
 
     def dial(self) -> SocketStream:
-        """Open a stream, logging in again if the login has ended. Raises ConnectFailed."""
+        """Open a stream, logging in again if the login has ended.
+
+        Raises ConnectFailed. Once a tunnel has proved impossible, each stream gets its own ssh
+        process, and waits up to 10 s for one of six login slots.
+        """
         previous_error = self._login_error
         with self._lock:
             if self._login_error is not None and self._login_error is not previous_error:
@@ -91,7 +99,11 @@ class SshEngine:
         return SshStream(self._address, ("ssh", *self._destination, remote), login_slots)
 
     def _log_in(self) -> SshTunnel | None:
-        """Return a working tunnel, or None if each connection needs an ssh of its own."""
+        """Return a working tunnel, or None if each connection needs an ssh of its own.
+
+        That is the case if the user's ControlMaster is running, or forwarding fails. If the login
+        fails, records and raises ConnectFailed.
+        """
         if run_ssh_control("ssh", "-O", "check", *self._destination):
             return None  # the user's own ControlMaster has logged in, perhaps with a password
         tunnel = SshTunnel(self._address, self._destination, self._socket)
@@ -134,7 +146,10 @@ class SshStream(SocketStream):
         self._has_received = False
 
     def recv(self, size: int, /) -> bytes:
-        """Receive bytes. Raises ConnectFailed if ssh exits before any data was received."""
+        """Receive bytes, and release the login slot.
+
+        Raises ConnectFailed if ssh exits before any data was received.
+        """
         try:
             data = self._socket.recv(size)
         except OSError:

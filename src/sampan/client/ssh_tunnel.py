@@ -99,7 +99,10 @@ class SshTunnel:
         return ""
 
     def dial(self) -> SocketStream:
-        """Open a stream to the engine. Raises OSError once the login has ended."""
+        """Open a stream to the engine, and refill the spare connections.
+
+        Raises OSError once the login has ended.
+        """
         if self._spare and not _is_open(self._spare[0]):  # the engine has restarted
             self._close_spare()
         while len(self._spare) <= _SPARE_CONNECTIONS:
@@ -131,6 +134,7 @@ class SshTunnel:
 
 
 def _is_open(spare: _socket.socket) -> bool:
+    """Return whether a spare connection is open and has no unread data, without blocking."""
     try:
         spare.recv(1, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
     except BlockingIOError:
@@ -147,6 +151,10 @@ def run_ssh_control(*command: str) -> bool:
 
 
 def _make_remote_command(remote_socket: str) -> str:
+    """Return the remote command that prints "engine at HOST" and then waits for EOF.
+
+    Without `remote_socket`, HOST comes from `context inspect` of sampan, or else of docker.
+    """
     host = shlex.quote(f"unix://{remote_socket}") if remote_socket else f'"{_FIND_HOST_SCRIPT}"'
     return shlex.join(["sh", "-c", f'echo "{_HOST_MARKER}"{host}; exec cat >/dev/null'])
 

@@ -35,7 +35,10 @@ _CHUNK_BYTES = 65536
 
 
 def make_context(files: TlsFiles) -> ssl.SSLContext:
-    """Return a TLS client context with these files loaded. Raises UnusableTlsFile."""
+    """Return a TLS client context with these files loaded.
+
+    Raises UnusableTlsFile. Without `verify`, neither the certificate nor the host name is checked.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     path = files.ca
     try:
@@ -61,6 +64,7 @@ class TlsStream(SocketStream):
     """
 
     def __init__(self, sock: _socket.socket, host: str, context: ssl.SSLContext) -> None:
+        """Perform the TLS handshake, blocking until it is complete."""
         super().__init__(sock)
         self._lock = _thread.allocate_lock()
         self._send_lock = _thread.allocate_lock()
@@ -95,6 +99,7 @@ class TlsStream(SocketStream):
                 self._incoming.write_eof()
 
     def recv(self, size: int, /) -> bytes:
+        """Return up to `size` decrypted bytes; b"" at EOF, even without close_notify."""
         while True:
             with self._lock:
                 if self._buffered_plaintext:
@@ -121,6 +126,7 @@ class TlsStream(SocketStream):
                 self._socket.sendall(records)
 
     def shutdown_write(self) -> None:
+        """Send close_notify and keep the stream readable; ignore a disconnected peer."""
         with self._send_lock:
             with self._lock:
                 self._buffer_plaintext()

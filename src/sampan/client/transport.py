@@ -65,6 +65,11 @@ class EngineAddress:
             raise BadHost(address, f"unsupported protocol scheme {scheme!r}")
 
     def _parse_tcp(self, address: str, rest: str) -> None:
+        """Set host, port and path prefix from `rest`.
+
+        Raises BadHost for an invalid port. The defaults are 127.0.0.1, and port 2376 with TLS or
+        2375 without.
+        """
         authority, slash, path = rest.partition("/")
         host, colon, port = authority.rpartition(":")
         if not colon or port.endswith("]"):
@@ -97,6 +102,7 @@ def dial(endpoint: EngineAddress) -> SocketStream:
 
 
 def _dial_unix(endpoint: EngineAddress) -> _socket.socket:
+    """Connect to the unix socket. Raises SocketPermissionDenied, or else NotReachable."""
     sock = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         sock.connect(endpoint.path)
@@ -110,6 +116,10 @@ def _dial_unix(endpoint: EngineAddress) -> _socket.socket:
 
 
 def _dial_tcp(endpoint: EngineAddress) -> _socket.socket:
+    """Connect to the first of the host's addresses that accepts, and set TCP_NODELAY.
+
+    Raises ConnectFailed if the lookup fails, and NotReachable if no address accepts.
+    """
     try:
         addresses = _socket.getaddrinfo(endpoint.host, endpoint.port, 0, _socket.SOCK_STREAM)
     except OSError as error:

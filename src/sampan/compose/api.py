@@ -48,6 +48,7 @@ class EngineApi:
     # Containers
 
     def list_containers(self, labels: Sequence[str], *, all_states: bool = True) -> list[Json]:
+        """Return summaries of containers with all labels; only running without `all_states`."""
         query: Query = [("all", "1")] if all_states else []
         query += encode_filters({"label": list(labels)})
         return list(self.client.get("/containers/json", query))
@@ -67,8 +68,8 @@ class EngineApi:
     def create_and_start(self, containers: Sequence[Json]) -> Iterator[Json] | None:
         """Create and start all containers in one request, and return the stream of results.
 
-        Returns None and changes nothing if the engine does not have the route or rejects a
-        container.
+        Returns None and changes nothing if the last response was not from Sampan, or if the engine
+        does not have the route or rejects a container.
         """
         if "+sampan" not in self.client.server_header:
             return None
@@ -84,7 +85,10 @@ class EngineApi:
         return self.client.iter_objects(self.client.post_raw(path, body=body))
 
     def resume_replacement(self, container: str, error: str = "") -> None:
-        """Resume a replacement that is waiting for the client; `error` reports a failed step."""
+        """Resume a replacement that is waiting for the client.
+
+        `error` reports a failed step, and is truncated to 1000 characters.
+        """
         self.client.post(f"/sampan/containers/{container}/proceed", [("error", error[:1000])])
 
     def record_change(self, project: str, body: Json) -> bool:
@@ -109,7 +113,10 @@ class EngineApi:
         return list(self.client.get(path, [("failed", "1")]))
 
     def list_updating(self, project: str) -> list[str]:
-        """Return the ids of the containers that an earlier command is still replacing."""
+        """Return the ids of the containers that an earlier command is still replacing.
+
+        Returns [] if the engine does not have the feature, or responds with 403 or 404.
+        """
         if not self.client.has_feature(UPDATE_PREVIEW):
             return []
         try:
@@ -120,7 +127,10 @@ class EngineApi:
             return []
 
     def restore_data(self, project: str, body: Json) -> Json:
-        """Restore container data to its state before the changes; return a DataRollbackResult."""
+        """Restore container data to its state before the changes; return a DataRollbackResult.
+
+        Raises EngineTooOld if the engine does not support DATA_ROLLBACK.
+        """
         self.client.require(DATA_ROLLBACK, "rollback --with-data")
         return dict(self.client.post(f"/sampan/projects/{quote(project)}/data", body=body))
 
@@ -153,9 +163,11 @@ class EngineApi:
         )
 
     def await_ready(self, container: str, report: Callable[[str], None] | None = None) -> None:
-        """Wait until a container is ready as in an update. Raises EngineError with the reason.
+        """Wait until a container is ready as in an update.
 
-        While the container is not ready, `report` periodically receives a progress line.
+        Raises EngineError with the reason. While the container is not ready, `report` periodically
+        receives a progress line, if the engine supports that. A 404 (removed container, or not
+        Sampan) counts as ready.
         """
         path = f"/sampan/containers/{container}/ready"
         try:
@@ -206,6 +218,7 @@ class EngineApi:
         return int(response["StatusCode"])
 
     def list_processes(self, container: str) -> Json:
+        """Return the container's `top` response, with `Titles` and `Processes`."""
         processes: Json = self.client.get(_make_container_path(container, "/top"))
         return processes
 
@@ -213,12 +226,17 @@ class EngineApi:
         return self.client.call("GET", _make_container_path(container, "/logs"), query=query)
 
     def attach(self, container: str) -> Hijacked:
+        """Attach to the container's live stdout and stderr, without stdin or earlier logs."""
         query = [("stderr", "1"), ("stdout", "1"), ("stream", "1")]
         return self.client.hijack(_make_container_path(container, "/attach"), query)
 
     def put_archive(
         self, container: str, path: str, archive: bytes, *, copy_owner: bool = False
     ) -> None:
+        """Extract a tar archive at `path`, never swapping a directory and a non-directory.
+
+        With `copy_owner`, sends `copyUIDGID`.
+        """
         query = [("noOverwriteDirNonDir", "true"), ("path", path)]
         if copy_owner:
             query.append(("copyUIDGID", "true"))
@@ -249,6 +267,7 @@ class EngineApi:
         return list(self.client.get("/networks", encode_filters({"label": list(labels)})))
 
     def create_network(self, body: Json) -> str:
+        """Create a network and return its ID."""
         return str(self.client.post("/networks/create", body=body)["Id"])
 
     def remove_network(self, network: str) -> None:
@@ -289,7 +308,7 @@ class EngineApi:
         return list(self.client.get("/images/json", query))
 
     def import_image(self, name: str, archive: Iterable[bytes], labels: Mapping[str, str]) -> str:
-        """Import a tar archive as an image and return the image ID."""
+        """Import a tar archive as a labeled image, and return its ID. Raises EngineError."""
         query = [("fromSrc", "-"), ("repo", name)]
         query += [("changes", f"LABEL {key}={value}") for key, value in labels.items()]
         response = self.client.call("POST", "/images/create", query=query, body=archive)

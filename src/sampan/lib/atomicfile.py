@@ -20,7 +20,11 @@ def write_all(
 
 
 def is_special_file(path: Path) -> bool:
-    """Return whether a rename must not replace the path: a device, a pipe, or /dev/stdout."""
+    """Return whether a rename must not replace the path.
+
+    True for an existing path that is not a regular file, such as a device, pipe or directory, and
+    for a symlink under /dev or /proc, such as /dev/stdout.
+    """
     names_descriptor = path.is_symlink() and str(path).startswith(("/dev/", "/proc/"))
     return names_descriptor or (path.exists() and not path.is_file())
 

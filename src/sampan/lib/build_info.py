@@ -22,7 +22,10 @@ _PACKAGE = Path(__file__).parents[1]
 
 
 def read_version(package: Path = _PACKAGE) -> str:
-    """Return the version, unique per build: 1.2.0, or 1.2.0.devTIME+gCOMMIT before a release."""
+    """Return the version, unique per build: 1.2.0, or 1.2.0.devTIME+gCOMMIT before a release.
+
+    Without a build.txt, as in a checkout, TIME is 0.
+    """
     try:
         return (package / "build.txt").read_text().split()[0]
     except FileNotFoundError:
@@ -49,7 +52,10 @@ def read_build_time(package: Path = _PACKAGE) -> str:
 
 
 def read_install_stamp(package: Path = _PACKAGE) -> tuple[int, int]:
-    """Return a value that changes when an upgrade replaces the program's files."""
+    """Return a value that changes when an upgrade replaces the program's files.
+
+    It is the inode and mtime of the package's `__init__.py`, or (0, 0) if `stat` fails.
+    """
     try:
         file_stat = (package / "__init__.py").stat()
     except OSError:  # an upgrade is in progress
@@ -58,7 +64,7 @@ def read_install_stamp(package: Path = _PACKAGE) -> tuple[int, int]:
 
 
 def _read_head(git: Path) -> str:
-    """Return the commit id of HEAD from the files of this `.git`, or ""."""
+    """Return the commit id of HEAD from this `.git`; "" for an unknown ref. Raises OSError."""
     if git.is_file():
         git = git.parent / git.read_text().removeprefix("gitdir:").strip()
     head = (git / "HEAD").read_text().strip()

@@ -85,6 +85,7 @@ class CronSchedule(Struct, frozen=True):
         )
 
     def _matches_day(self, local: datetime) -> bool:
+        """Return whether the month matches, and both day fields (with `either`, one of them)."""
         if local.month not in self.months:
             return False
         by_number = local.day in self.days
@@ -117,7 +118,11 @@ class CronSchedule(Struct, frozen=True):
 
 
 def parse_schedule(text: str, zone: str = "") -> CronSchedule:
-    """Parse cron's five fields. `zone` is an IANA name; UTC without one. Raises BadSchedule."""
+    """Parse cron's five fields, or a macro such as `@daily`.
+
+    `zone` is an IANA name; UTC without one. Raises BadSchedule, also for an unknown zone or a
+    schedule that never matches.
+    """
     fields = MACROS.get(text.strip().lower(), text).split()
     if len(fields) != 5:
         raise BadSchedule(text, "five fields are needed: minute hour day month weekday")
@@ -143,7 +148,10 @@ def parse_schedule(text: str, zone: str = "") -> CronSchedule:
 def _parse_field(
     text: str, field: str, minimum: int, maximum: int, names: Mapping[str, int] | None = None
 ) -> frozenset[int]:
-    """Return the numbers that one `field` of the cron schedule `text` selects."""
+    """Return the numbers that one `field` of the cron schedule `text` selects.
+
+    `N/STEP` runs from N to the maximum. Raises BadSchedule, also for a descending range or step 0.
+    """
 
     def parse_number(token: str) -> int:
         named_value = (names or {}).get(token.lower())

@@ -53,7 +53,7 @@ class HostDependency:
         return next(filter(None, map(find_program, self.programs)), "")
 
     def hint(self, release: Path = OS_RELEASE) -> str:
-        """Return advice on how to install it on this machine."""
+        """Return "install it: COMMAND" for this distribution, or else "install NAME"."""
         command = make_install_command([self], find_package_manager(release))
         return f"install it: {' '.join(command)}" if command else f"install {self.name}"
 

@@ -74,7 +74,11 @@ class Git:
             self._environment["SSH_AUTH_SOCK"] = str(agent)
 
     async def run(self, *arguments: str) -> str:
-        """Run a git command and return its stdout. Raises GitNotInstalled and GitFailed."""
+        """Run a git command and return its stdout.
+
+        Raises GitNotInstalled, or GitFailed with the last 4 KiB of stderr, with credentials
+        redacted.
+        """
         try:
             process = await asyncio.create_subprocess_exec(
                 "git",
@@ -109,7 +113,10 @@ def _make_ssh_command(home: Path) -> str:
 
 
 def _make_environment(home: Path, protocols: Sequence[str], config_file: str) -> dict[str, str]:
-    """Build an environment for git without prompts or system config, for `protocols` only."""
+    """Build an environment for git without prompts or system config, for `protocols` only.
+
+    Inherits only PATH and the proxy and CA variables, and sets the C locale.
+    """
     return {
         **{name: value for name, value in os.environ.items() if _INHERITED_ENV.fullmatch(name)},
         "HOME": str(home),

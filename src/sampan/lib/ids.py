@@ -25,6 +25,6 @@ def shorten_id(identifier: str) -> str:
 
 
 def describe_volume(name: str) -> str:
-    """Return a volume's name or a bind mount's path for a message, with a random name shortened."""
+    """Return "anonymous volume SHORT_ID" for a 64-digit hexadecimal name, or else the name."""
     is_random = len(name) == 64 and not name.strip("0123456789abcdef")
     return f"anonymous volume {name[:SHORT_ID_LENGTH]}" if is_random else name

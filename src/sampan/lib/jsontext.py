@@ -80,7 +80,11 @@ def _skip_whitespace(text: str, start: int) -> int:
 
 
 def decode(data: bytes | str) -> Any:
-    """Parse the one JSON value in `data`. Raises NotJson."""
+    """Parse the one JSON value in `data`.
+
+    Raises NotJson, also for trailing text. Tolerates invalid UTF-8, control characters in strings,
+    NaN and Infinity.
+    """
     text = data if isinstance(data, str) else data.decode("utf-8", "replace")
     try:
         value, end = _scan(text, _skip_whitespace(text, 0))
@@ -131,7 +135,10 @@ def encode(
 
 
 def encode_indented(value: object, indent: str = "    ", prefix: str = "") -> str:
-    """Return JSON with one member on each line, as Go's json.Indent does."""
+    """Return JSON with one member on each line, as Go's json.Indent does.
+
+    `prefix` precedes every line but the first. Empty objects and lists stay on one line.
+    """
     inner = prefix + indent
     if isinstance(value, dict) and value:
         members = (

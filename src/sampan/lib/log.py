@@ -44,6 +44,7 @@ class JsonFormatter(logging.Formatter):
     """Formats a record as one line of JSON, with dockerd's keys."""
 
     def format(self, record: logging.LogRecord) -> str:
+        """Return JSON with `level`, `msg`, `time` (UTC), `logger`, and a traceback as `error`."""
         timestamp = datetime.fromtimestamp(record.created, UTC).isoformat().replace("+00:00", "Z")
         entry = {"level": record.levelname.lower(), "msg": record.getMessage(), "time": timestamp}
         if record.exc_info:

@@ -72,7 +72,10 @@ class LightRecord:
 def _bind_arguments(
     cls: type[LightRecord], values: tuple[object, ...], keywords: dict[str, object]
 ) -> dict[str, object]:
-    """Merge positional `values`, keyed by the record's field names, with `keywords`."""
+    """Merge positional `values`, keyed by the record's field names, with `keywords`.
+
+    Raises TypeError for too many values, a field given twice, or a `kw_only` record.
+    """
     names = cls.__fields__[: len(values)]
     if len(values) > len(names) or cls.__kw_only__ or not keywords.keys().isdisjoint(names):
         raise TypeError(f"{cls.__name__} doesn't take {len(values)} positional values here")

@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 @contextmanager
 def span(name: str) -> Iterator[None]:
-    """Log how long the block takes, even if it raises."""
+    """Log how long the block takes, at debug level, even if it raises."""
     start_s = time.perf_counter()
     try:
         yield
@@ -27,7 +27,7 @@ def span(name: str) -> Iterator[None]:
 
 
 def record_span(name: str, start_s: float, end_s: float) -> None:
-    """Log a span that the caller has timed."""
+    """Log a span that the caller has timed, at debug level."""
     took_ms = (end_s - start_s) * 1000
     if log.isEnabledFor(logging.DEBUG):
         log.debug(fields("span", what=name, begin_s=f"{start_s:.6f}", took_ms=f"{took_ms:.3f}"))

@@ -17,9 +17,10 @@ PAGE_BYTES = 4096
 
 
 def ensure_spare_pages(connection: sqlite3.Connection) -> None:
-    """Add free pages to the database if it has too few; do nothing if the disk is full.
+    """Add SPARE_PAGES free pages to the database if fewer than half as many are left.
 
-    Call this outside of a transaction, while nobody else writes.
+    Ignores operational errors such as a full disk. Call this outside of a transaction, while nobody
+    else writes.
     """
     execute = connection.execute
     if execute("PRAGMA freelist_count").fetchone()[0] >= SPARE_PAGES // 2:
@@ -37,7 +38,10 @@ def ensure_spare_pages(connection: sqlite3.Connection) -> None:
 
 
 def reserve_wal(path: Path, size_bytes: int = RESERVED_BYTES) -> None:
-    """Preallocate an open database's write-ahead log if possible; SQLite ignores the padding."""
+    """Preallocate an open database's write-ahead log if possible; SQLite ignores the padding.
+
+    `path` is the database. Raises OSError only if its `-wal` file cannot be opened.
+    """
     wal_fd = os.open(f"{path}-wal", os.O_RDWR | os.O_CLOEXEC)
     try:
         with suppress(OSError):  # the disk is full, or the file system does not support it

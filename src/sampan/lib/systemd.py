@@ -10,7 +10,10 @@ log = logging.getLogger(__name__)
 
 
 def notify(state: str) -> None:
-    """Send a state such as `READY=1` to systemd, if that started us. A failure is only logged."""
+    """Send a state such as `READY=1` to NOTIFY_SOCKET, if that is set.
+
+    A refused connection is ignored, and other failures are only logged.
+    """
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:
         return

@@ -187,7 +187,11 @@ class Reconciler(ABC, Generic[Key]):
             return []
 
     async def _write(self, batch: Sequence[tuple[Key, ChangeGroup]]) -> None:
-        """Apply the batch in one transaction, or singly after a conflict; retry failures later."""
+        """Apply the batch in one transaction, or singly after a conflict; retry failures later.
+
+        Failed groups have their reservations released and their keys requeued. Errors other than
+        conflicts and Unavailable are logged, and do not count towards `stalled_ns`.
+        """
         if not batch:
             self._failing_since_ns = 0
             return

@@ -75,7 +75,7 @@ def get_rebalance_ns(spec: ServiceSpec) -> int:
 
 
 def _parse_rebalance_ns(spec: ServiceSpec) -> int:
-    """Return the time between task moves from the service's rebalance label, or 0."""
+    """Return the rebalance label's interval, or 0 without the label. Raises InvalidArgument."""
     text = read_labels(spec.Labels).get(REBALANCE, "")
     return _parse_label_duration_ns(REBALANCE, text) if text else 0
 
@@ -88,7 +88,12 @@ def find_scaling(spec: ServiceSpec) -> Scaling | None:
 
 
 def _parse_scaling(spec: ServiceSpec) -> Scaling | None:
-    """Parse the autoscaling labels, or return None if there are none. Raises InvalidArgument."""
+    """Parse the autoscaling labels, or return None if there are none.
+
+    The minimum defaults to 1 and the cooldown to 5 minutes. Raises InvalidArgument if the maximum
+    or both targets are missing, a value is out of range, the service is not replicated, or a
+    requests target is combined with the host network.
+    """
     labels = read_labels(spec.Labels)
     if not labels.keys() & {SCALE_MIN, SCALE_MAX, SCALE_CPU, SCALE_REQUESTS, SCALE_COOLDOWN}:
         return None
@@ -130,6 +135,7 @@ def _parse_scaling(spec: ServiceSpec) -> Scaling | None:
 
 
 def _parse_number(key: str, text: str) -> int:
+    """Parse up to nine decimal digits. Raises InvalidArgument naming the label `key`."""
     if not text.isascii() or not text.isdecimal() or len(text) > 9:
         raise InvalidArgument(f"{key}: {text!r} isn't a number")
     return int(text)
@@ -177,7 +183,10 @@ def _list_label_ports(spec: ServiceSpec, label: str) -> frozenset[tuple[int, str
 
 
 def _check_ports(spec: ServiceSpec) -> None:
-    """Raise InvalidArgument for bad ports in the keep-source and PROXY protocol labels."""
+    """Raise InvalidArgument for bad ports in the keep-source and PROXY protocol labels.
+
+    A port must be well-formed, appear in only one of the labels, and be TCP for the PROXY protocol.
+    """
     seen = _list_label_ports(spec, KEEP_SOURCE)
     for label in PROXY_PROTOCOL.values():
         label_ports = _list_label_ports(spec, label)
@@ -203,7 +212,11 @@ def _parse_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
 
 
 def check_labels(spec: ServiceSpec) -> None:
-    """Raise InvalidArgument if one of these labels is malformed or doesn't fit the service."""
+    """Raise InvalidArgument if one of these labels is malformed or doesn't fit the service.
+
+    Also rejects unknown labels that start with one of LABEL_PREFIXES, and misspelled labels that
+    restrict access.
+    """
     labels = read_labels(spec.Labels)
     list_label_warnings(spec)  # raises for a misspelled label that restricts access
     for key in labels:
@@ -237,6 +250,7 @@ def check_socket_bypasses(spec: ServiceSpec, previous: ServiceSpec | None = None
 def _list_socket_bypasses(spec: ServiceSpec) -> list[str]:
     """Describe the ways in which the spec bypasses a socket restriction.
 
+    These are a misspelled or misplaced socket label, and a /proc mount in a restricted container.
     Only names are checked, because the mount sources are on other nodes.
     """
     container = spec.TaskTemplate.ContainerSpec

@@ -70,7 +70,7 @@ def generate_unlock_key() -> str:
 
 
 def parse_unlock_key(text: str) -> bytes:
-    """Return the key's 32 bytes. Raises InvalidArgument."""
+    """Return the key's 32 bytes, ignoring surrounding whitespace. Raises InvalidArgument."""
     encoded = text.strip().removeprefix(KEY_PREFIX)
     try:
         key = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)

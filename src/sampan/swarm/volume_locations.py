@@ -109,7 +109,11 @@ class VolumeLocator:
         self._store = store
 
     def locate(self, node_id: str, request: VolumeRequest) -> VolumeFetchSource:
-        """Return where the caller's task gets its volume. Raises ObjectMissing for other tasks."""
+        """Return where the caller's task gets its volume, with the record's version.
+
+        Sets `why` instead if the volume is unavailable or its node's version cannot send it. Raises
+        ObjectMissing unless the task is the caller's, is desired, and has this moving volume.
+        """
         task, mode = self._get_task(node_id, request)
         location = locate_volume(self._store.tables, task, request.volume, mode)
         record = self._store.tables.find_named(Volume, request.volume)
@@ -134,7 +138,8 @@ class VolumeLocator:
     async def claim(self, node_id: str, request: VolumeRequest) -> int:
         """Record the caller as the volume's node, and return the new revision.
 
-        If the previous node is down or removed, it is added to `given_up`. Raises OutOfDate,
+        Creates a missing record, and drops the caller's copy record. If the previous node is down
+        or removed, it is added to `given_up`. Raises OutOfDate if `request.version` is stale,
         VolumeBusy, or ObjectMissing if the caller has no such desired task.
         """
         task, _ = self._get_task(node_id, request)
@@ -187,7 +192,11 @@ class VolumeLocator:
         raise OutOfDate
 
     def _plan_copy(self, node_id: str, request: VolumeRequest) -> list[Change]:
-        """Plan the changes that record the node's new copy of a moving volume."""
+        """Plan the changes that record the node's copy of a volume as the newest.
+
+        Creates a missing volume record. Without a task, consumes the sender's offer. Raises Denied
+        if there is no such offer or no node has the volume, or ObjectMissing for a wrong task.
+        """
         tables = self._store.tables
         changes: list[Change] = []
         if request.task:
@@ -213,7 +222,7 @@ class VolumeLocator:
         return [*changes, Update(replace(volume, copies={**volume.copies, node_id: copy}))]
 
     def check_allowed(self, source_id: str, request: VolumeRequest) -> None:
-        """Raise Denied unless `request.node` may fetch the volume from the caller."""
+        """Raise Denied unless `request.node` has a task for the volume, and the caller has it."""
         try:
             task, mode = self._get_task(request.node, request)
         except NotFound as error:
@@ -240,7 +249,7 @@ class VolumeLocator:
     def _check_sender(self, node_id: str, name: str) -> Node:
         """Return the node if it has the volume, or if it is trusted and the volume is unknown.
 
-        Raises Denied.
+        Managers and nodes with SEND_VOLUMES_LABEL are trusted. Otherwise raises Denied.
         """
         tables = self._store.tables
         node = tables.find(Node, node_id)
@@ -260,7 +269,12 @@ class VolumeLocator:
         return node
 
     async def collect_outdated(self, node_id: str, names: list[str]) -> dict[str, str]:
-        """Map the caller's outdated volumes to REMOVE or SET_ASIDE; drop their copy records."""
+        """Map the caller's outdated volumes to REMOVE or SET_ASIDE; drop their copy records.
+
+        A volume is outdated if another node has it, unless the caller's copy came from `volume
+        send` or belongs to a desired task. Old content is retained until the new task runs.
+        SET_ASIDE applies if the caller is in the volume's `given_up`.
+        """
         tables = self._store.tables
         outdated = {}
         for name in names:
@@ -289,7 +303,9 @@ class VolumeLocator:
     async def record_offer(self, node_id: str, request: VolumeRequest) -> VolumePeer:
         """Store the caller's offer of a volume, and return the receiving node.
 
-        Raises NotFound, Conflict or Denied.
+        Retains the newest MAX_OFFERS. Raises NotFound for an unknown receiver, Denied for an
+        untrusted sender, and Conflict if another node has the volume or the receiver is the caller,
+        down or too old.
         """
         tables = self._store.tables
         node = get_object(tables, Node, request.node)
@@ -322,6 +338,7 @@ class VolumeLocator:
         return task, mode
 
     def list_routes(self) -> list[PeerRoute]:
+        """Return the peer routes; all except CLAIM refresh the store's replica first."""
         refresh = self._store.refresh
         return [
             LOCATE.route(self.locate, before=refresh),

@@ -67,7 +67,7 @@ def has_moving_volumes(spec: TaskSpec) -> bool:
 
 
 def map_moving_volumes(task: Task) -> dict[str, str]:
-    """Return the mode, `yes` or `force`, of each of the task's moving volumes by name."""
+    """Return the mode, `yes` or `force`, of the task's moving volumes by expanded name."""
     if not has_moving_volumes(task.spec):
         return {}
     expander = TemplateExpander(task, _EMPTY_NODE)
@@ -78,7 +78,12 @@ def map_moving_volumes(task: Task) -> dict[str, str]:
 
 
 def check_moving_volumes(spec: ServiceSpec) -> None:
-    """Raise Refused if the service has a moving volume that can't move."""
+    """Raise RpcInvalidArgument if the service has a moving volume that can't move.
+
+    It must be a named, plain local volume with mode `yes` or `force`, in a replicated service that
+    does not update start-first. Its name must not depend on the node or task, and must contain the
+    slot if there are several replicas.
+    """
     replicated = spec.Mode.Replicated
     for mount in _list_moving_mounts(spec.TaskTemplate):
         driver = mount.VolumeOptions.DriverConfig if mount.VolumeOptions else None
@@ -113,7 +118,11 @@ def check_moving_volumes(spec: ServiceSpec) -> None:
 
 
 def locate_volume(tables: Tables, task: Task, name: str, mode: str) -> VolumeLocation:
-    """Return the node from which the task can get the volume, or the reason why it can't."""
+    """Return the node from which the task can get the volume, or the reason why it can't.
+
+    If the volume's node is down or removed, mode `force` selects the newest copy on a live node and
+    sets `mark`.
+    """
     volume = tables.find_named(Volume, name)
     owner_id = volume.node_id if volume is not None else _find_last_node(tables, task, name)
     node = tables.find(Node, owner_id) if owner_id else None
@@ -149,6 +158,7 @@ def _find_last_node(tables: Tables, task: Task, name: str) -> str:
 
 
 def _has_started(task: Task) -> bool:
+    """Return whether the task is starting or running, or terminated after it had a container."""
     return bool(task.node_id) and (
         task.status.state in {TaskState.STARTING, TaskState.RUNNING}
         or (task.status.state > TaskState.RUNNING and task.status.container is not None)
@@ -156,6 +166,7 @@ def _has_started(task: Task) -> bool:
 
 
 def _has_volume(task: Task, name: str) -> bool:
+    """Return whether the task mounts the named volume; False if a template is invalid."""
     container = task.spec.ContainerSpec
     expander = TemplateExpander(task, _EMPTY_NODE)
     try:
@@ -168,6 +179,7 @@ def _has_volume(task: Task, name: str) -> bool:
 
 
 def get_node_name(node: Node) -> str:
+    """Return the node's name, or else its hostname, or else its id."""
     return node.spec.Name or node.description.hostname or node.id
 
 

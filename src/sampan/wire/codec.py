@@ -47,7 +47,7 @@ class InvalidBody(InvalidArgument):
 
 
 def decode(data: bytes, kind: type[T]) -> T:
-    """Parse and check a body. Raises InvalidArgument naming the field."""
+    """Decode a JSON body as `kind`. Raises InvalidBody with Go's syntax or type error."""
     try:
         return convert(msgspec.json.decode(data), kind)
     except msgspec.DecodeError as error:
@@ -84,7 +84,11 @@ def encode_raw(value: Any) -> msgspec.Raw:
 
 
 def to_plain(value: Any) -> Any:
-    """Convert structs to dicts, leaving out empty OMITEMPTY fields, and sort the keys of maps."""
+    """Convert structs to dicts, leaving out empty OMITEMPTY fields, and sort the keys of maps.
+
+    Also omits OMITNONE fields that are None, and converts tuples to lists and whole floats to
+    integers. Structs that are not `Wire` are converted by msgspec's rules.
+    """
     if type(value) in _SCALAR_TYPES:  # fast path for most values
         return value
     if isinstance(value, Wire):
@@ -114,6 +118,7 @@ def _map_lowercase_names(kind: type) -> dict[str, str]:
 
 
 def _strip_optional(kind: Any) -> Any:
+    """Return `X` for the type `X | None`, and any other type unchanged."""
     if get_origin(kind) in {Union, types.UnionType}:
         rest = [arm for arm in get_args(kind) if arm is not type(None)]
         return rest[0] if len(rest) == 1 else kind
@@ -148,7 +153,10 @@ def _get_field_normalizers(kind: type) -> dict[str, Callable[[Any], Any]]:
 
 
 def _normalize_struct(kind: type, value: Any) -> Any:
-    """Normalise a JSON object for the struct as Go would: drop nulls, ignore the keys' case."""
+    """Normalize a JSON object for the struct as Go would: drop nulls, ignore the keys' case.
+
+    An exactly spelled key wins over other spellings. Unknown keys and non-objects are unchanged.
+    """
     if not isinstance(value, dict):
         return value
     normalizers = _get_field_normalizers(kind)

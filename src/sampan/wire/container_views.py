@@ -171,15 +171,16 @@ class ContainerInspect(Wire, frozen=True, kw_only=True):
 
 
 def adapt_summary(container: ContainerSummary) -> ContainerSummary:
-    """Return a row of the container list as API versions before 1.52 show it."""
+    """Return a row of the container list without `Health`, as API versions before 1.52 do."""
     return structs.replace(container, Health=None)
 
 
 def adapt_inspect(version: Version, container: ContainerInspect) -> ContainerInspect:
     """Return a container's inspect as API `version` shows it.
 
-    Before 1.45 a network's aliases include the short id and the hostname. Compose 1 looks for the
-    id, and reconnects a container that does not have that alias.
+    Before 1.48 it has no `ImageManifestDescriptor`. Before 1.45 the aliases in user-defined
+    networks include the short id and the hostname. Compose 1 looks for the id, and reconnects a
+    container that does not have that alias.
     """
     if version < (1, 48):
         container = structs.replace(container, ImageManifestDescriptor=None)

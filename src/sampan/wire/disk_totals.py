@@ -13,7 +13,11 @@ _ACTIVE_STATES = frozenset({"running", "paused", "restarting"})
 
 
 def compute_totals(usage: PlainJson, *, verbose: bool) -> PlainJson:
-    """Convert an API 1.51 response to totals; kinds that are null in `usage` are omitted."""
+    """Convert an API 1.51 response to totals; kinds that are null in `usage` are omitted.
+
+    The keys are `ImageUsage`, `ContainerUsage`, `VolumeUsage` and `BuildCacheUsage`; `verbose` adds
+    their `Items`. The volumes' size includes `BindSnapshotsSize`. Shared cache records add no size.
+    """
     totals: PlainJson = {}
     if usage["Images"] is not None:
         images = usage["Images"]
@@ -53,13 +57,17 @@ def compute_totals(usage: PlainJson, *, verbose: bool) -> PlainJson:
 
 
 def _read_volume_size(volume: PlainJson) -> int:
+    """Return the volume's size in bytes, or 0 if it is unknown."""
     return max((volume.get("UsageData") or {}).get("Size", 0), 0)
 
 
 def _make_total(
     items: Iterable[Any], active: int, size: int, reclaimable: int, verbose: bool
 ) -> PlainJson:
-    """Return the disk usage totals for one kind of object, with its items if `verbose`."""
+    """Return `ActiveCount`, `TotalCount`, `Reclaimable` and `TotalSize` for one kind of object.
+
+    With `verbose`, adds `Items` unless there are none.
+    """
     listed = list(items)
     total: PlainJson = {
         "ActiveCount": active,

@@ -46,7 +46,10 @@ class Filters(Struct, frozen=True):
                 self.get_boolean(key)
 
     def get_boolean(self, key: str, *, default: bool = False) -> bool:
-        """Return the value of a true/false filter. Raises InvalidFilter for other values."""
+        """Return the value of a boolean filter (1, t, true, 0, f or false, in any case).
+
+        Returns `default` if the key is absent. Raises InvalidFilter for other or multiple values.
+        """
         if key not in self.values:
             return default
         value = " ".join(self.values[key])
@@ -88,6 +91,7 @@ def _search_pattern(pattern: str, value: str) -> bool:
 
 
 def _has_label(selector: str, labels: Mapping[str, str]) -> bool:
+    """Return whether the labels match a `name` or `name=value` selector."""
     name, equals, value = selector.partition("=")
     return name in labels and (not equals or labels[name] == value)
 

@@ -190,7 +190,11 @@ class DistributionInspect(Wire, frozen=True, kw_only=True):
 
 
 def adapt_summary(version: Version, summary: ImageSummary) -> dict[str, Any]:
-    """Return a row as API `version` shows it: `<none>` before 1.43, VirtualSize before 1.44."""
+    """Return a row of the image list as API `version` shows it.
+
+    Before 1.43 an image without tags and digests has `<none>` for both. Before 1.44 the row has
+    `VirtualSize`, and before 1.48 it has no `Descriptor`.
+    """
     plain: dict[str, Any] = to_plain(summary)
     if version < (1, 43) and not summary.RepoTags and not summary.RepoDigests:
         plain["RepoTags"] = [NONE_TAG]
@@ -203,11 +207,13 @@ def adapt_summary(version: Version, summary: ImageSummary) -> dict[str, Any]:
 
 
 def adapt_inspect(version: Version, image: ImageInspect) -> dict[str, Any]:
-    """Return an image's inspect as API `version` shows it: with VirtualSize before 1.44.
+    """Return an image's inspect as API `version` shows it.
 
-    The build's container is included in all versions, although dockerd dropped it in 1.45:
-    docker-py negotiates the newest version, and programs that use it (Compose 1) fail without these
-    fields.
+    It has `VirtualSize` before 1.44, `Descriptor` from 1.48 and `Identity` from 1.53.
+
+    `Container` and `ContainerConfig` are included in all versions, although dockerd dropped them in
+    1.45: docker-py negotiates the newest version, and programs that use it (Compose 1) fail without
+    these fields.
     """
     plain: dict[str, Any] = to_plain(image)
     if version < (1, 44):

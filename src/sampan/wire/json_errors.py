@@ -82,6 +82,7 @@ def _skip_value(text: str, offset: int) -> int:
 
 
 def _skip_key(text: str, offset: int) -> int:
+    """Return the offset after an object key and its colon. Raises _JsonSyntaxError."""
     offset = _skip(_WHITESPACE, text, offset)
     if text[offset : offset + 1] != '"':
         raise _JsonSyntaxError(text, offset, "looking for beginning of object key string")
@@ -97,6 +98,7 @@ def _skip(pattern: re.Pattern[str], text: str, offset: int) -> int:
 
 
 def _skip_scalar(text: str, offset: int) -> int:
+    """Return the end of the string, number or literal at `offset`. Raises _JsonSyntaxError."""
     character = text[offset : offset + 1]
     if character == '"':
         return _skip_string(text, offset)
@@ -114,6 +116,7 @@ def _skip_scalar(text: str, offset: int) -> int:
 
 
 def _skip_string(text: str, offset: int) -> int:
+    """Return the end of the string whose opening quote is at `offset`. Raises _JsonSyntaxError."""
     offset = _skip(_UNESCAPED_CHARACTERS, text, offset + 1)
     while text[offset : offset + 1] != '"':
         if text[offset : offset + 1] != "\\":
@@ -131,6 +134,7 @@ def _skip_string(text: str, offset: int) -> int:
 
 
 def _skip_number(text: str, offset: int) -> int:
+    """Return the end of the JSON number at `offset`. Raises _JsonSyntaxError."""
     offset += text[offset] == "-"
     offset = (
         offset + 1
@@ -146,6 +150,7 @@ def _skip_number(text: str, offset: int) -> int:
 
 
 def _skip_digits(text: str, offset: int, context: str) -> int:
+    """Return the end of the digits at `offset`. Raises _JsonSyntaxError if there are none."""
     end = _skip(_DIGITS, text, offset)
     if end == offset:
         raise _JsonSyntaxError(text, offset, context)
@@ -153,7 +158,10 @@ def _skip_digits(text: str, offset: int, context: str) -> int:
 
 
 def format_type_error(message: str, kind: Any) -> str:
-    """Convert a msgspec validation error for the type `kind` to Go's error message."""
+    """Convert a msgspec validation error for the type `kind` to Go's error message.
+
+    Only type mismatches become "json: cannot unmarshal ..."; other messages are unchanged.
+    """
     match = _MSGSPEC_TYPE_ERROR.fullmatch(message)
     if match is None:
         return message

@@ -1,7 +1,7 @@
 """Conversion of API 1.51 responses to later API versions.
 
-The removed fields duplicated other fields or were empty. `EngineCall.answers` decides which
-form a client gets; see docs/compatibility.md.
+The removed fields duplicated other fields or were empty. `EngineCall.response_version` decides
+which form a client gets; see docs/compatibility.md.
 """
 
 from collections.abc import Mapping
@@ -22,14 +22,17 @@ _OMITEMPTY_IMAGE_FIELDS = ("Parent", "Comment", "DockerVersion", "Author")
 
 
 def adapt_container(plain: PlainJson) -> PlainJson:
-    """Return a container's inspect data without the legacy default-bridge fields."""
+    """Return a container's inspect without the default-bridge fields and an empty `OnBuild`."""
     settings = {name: plain["NetworkSettings"][name] for name in _RETAINED_NETWORK_FIELDS}
     config = _drop_empty(plain["Config"], ("OnBuild",))
     return {**plain, "NetworkSettings": settings, "Config": config}
 
 
 def adapt_image(plain: PlainJson, version: tuple[int, int]) -> PlainJson:
-    """Return an image's inspect without the empty members that `version` has dropped."""
+    """Return an image's inspect without the empty members that `version` has dropped.
+
+    From 1.52, `Container` and `ContainerConfig` are removed even if they are set.
+    """
     if version < (1, 50):
         return plain
     plain = {**plain, "Config": _drop_empty(plain["Config"], _CONTAINER_ONLY_FIELDS)}
@@ -42,7 +45,7 @@ def adapt_image(plain: PlainJson, version: tuple[int, int]) -> PlainJson:
 
 
 def adapt_stats(plain: PlainJson) -> PlainJson:
-    """Return a sample of statistics with the member `os_type`."""
+    """Return a sample of statistics with the member `os_type`, which defaults to "linux"."""
     return {"os_type": "linux", **plain}
 
 

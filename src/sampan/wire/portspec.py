@@ -84,6 +84,7 @@ def parse_port_range(text: str) -> tuple[int, int]:
 
 
 def _parse_port(text: str) -> int:
+    """Parse a decimal port from 0 to 65535. Raises ValueError with Go's message."""
     if not (text.isascii() and text.isdecimal()):
         raise ValueError(f'strconv.ParseUint: parsing "{text}": invalid syntax')
     if int(text) > MAX_PORT:

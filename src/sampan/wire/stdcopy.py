@@ -49,6 +49,7 @@ class Demultiplexer:
 
 
 def _parse_stream(stream: int) -> Stream:
+    """Return the stream with this number. Raises CorruptFrame for an unknown number."""
     try:
         return Stream(stream)
     except ValueError:

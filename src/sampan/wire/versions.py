@@ -59,7 +59,10 @@ def parse_version(text: str) -> ApiVersion:
 
 
 def split_path(path: str) -> tuple[ApiVersion, str]:
-    """Split a path into its API version and the rest. Raises VersionTooOld or VersionTooNew."""
+    """Split a path into its API version and the rest; without a prefix, the newest version.
+
+    Raises VersionTooOld or VersionTooNew.
+    """
     match = _PREFIX.fullmatch(path)
     if match is None:
         return MAX_API_VERSION, path

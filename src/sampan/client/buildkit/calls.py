@@ -47,7 +47,7 @@ async def run_grpc_call(
     response_type: type[ResponseMessage],
     on_response: Callable[[ResponseMessage], object],
 ) -> None:
-    """Send one gRPC request and pass each decoded response to `on_response`."""
+    """Send one gRPC request and pass each response to `on_response`; close the connection."""
     connection = GrpcConnection(UpgradedStream(hijacked), is_client=True, methods={})
     connection_task = asyncio.ensure_future(connection.run())
     try:
@@ -62,7 +62,10 @@ async def run_grpc_call(
 
 
 def open_upgraded(client: Client, path: str, headers: Mapping[str, str | list[str]]) -> Hijacked:
-    """Post to `path`, and return the connection once the engine has switched it to HTTP/2."""
+    """Post to `path`, and return the connection once the engine has switched it to HTTP/2.
+
+    Raises UpgradeRefused, EngineError, and connection errors.
+    """
     response = client.call(
         "POST", path, headers={**_UPGRADE_HEADERS, **headers}, expected_status=101
     )

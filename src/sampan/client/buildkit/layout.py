@@ -50,14 +50,17 @@ class LayoutStores:
         self._paths = paths
 
     def _locate(self, stream: GrpcStream, digest: str) -> Path:
-        """Return a blob's path in the OCI layout that the call's header names."""
+        """Return a blob's path in the OCI layout that the call's header names.
+
+        Raises InvalidArgument for an unknown store or a malformed digest.
+        """
         path = self._paths.get(stream.headers.get(STORE_HEADER, ""))
         if path is None:
             raise InvalidArgument("no such directory")
         return Path(path) / blob_path(parse_digest(digest))
 
     async def send_blob(self, stream: GrpcStream) -> None:
-        """Send one blob to the engine: Content/Read."""
+        """Send one whole blob to the engine, ignoring offset and size: Content/Read."""
         request = protobuf.decode(ReadContentRequest, await stream.receive() or b"")
         with self._locate(stream, request.digest).open("rb") as source:
             while data := source.read(_CHUNK_BYTES):
@@ -101,7 +104,10 @@ async def _acknowledge_write(stream: GrpcStream, request: WriteContentRequest, o
 
 
 def write_index(path: str, exporter_response: Mapping[str, str]) -> None:
-    """Add the built image to the layout's index, under its names or else as `latest`."""
+    """Add the built image to the layout's index, under its names or else as `latest`.
+
+    Replaces entries with the same name and tag, and writes the `oci-layout` file too.
+    """
     descriptor = msgspec.json.decode(
         b64decode(exporter_response["containerimage.descriptor"]), type=Descriptor
     )
@@ -118,7 +124,10 @@ def write_cache_index(path: str, tag: str, manifest: str) -> None:
 
 
 def find_cache(path: str, tag: str) -> str:
-    """Return the digest of the cache with that tag, else of an untagged cache, else ""."""
+    """Return the digest of the cache with that tag, else of an untagged cache, else "".
+
+    An unreadable or malformed index also yields "".
+    """
     try:
         entries = _read_index(Path(path))
     except (OSError, SampanError):

@@ -41,7 +41,11 @@ class LocalTree:
         self._paths_by_inode: dict[tuple[int, int], str] = {}
 
     def iter_entries(self) -> Iterator[TarEntry]:
-        """Yield the requested entries, sorted, each directory before its contents."""
+        """Yield the requested entries, sorted, each directory before its contents.
+
+        All are owned by root, and further names of an inode are hard links. Raises
+        UnreadableContext.
+        """
         yield from self._walk_below("", [])
 
     def read_content(self, entry: TarEntry) -> Iterator[bytes]:
@@ -105,7 +109,10 @@ class LocalTree:
         return False, any(pattern.startswith(f"{path}/") for pattern in self._requested_paths)
 
     def _make_entry(self, child: os.DirEntry[str], path: str) -> TarEntry | None:
-        """Describe a file as a tar entry owned by root; None if gone or unsupported."""
+        """Describe a file as a tar entry owned by root; None if it is gone or a socket.
+
+        Records inodes, so that a regular file's later names become hard links to its first.
+        """
         try:
             file_stat = child.stat(follow_symlinks=False)
             kind = find_kind(file_stat)
@@ -133,7 +140,11 @@ class LocalTree:
     def _match_parts(
         self, directory: str, parts: list[str], matched: set[str], symlinks_left: int
     ) -> None:
-        """Add the paths below `directory` that match the pattern's `parts` to `matched`."""
+        """Add the paths below `directory` that match the pattern's `parts` to `matched`.
+
+        A part with `**` adds the whole directory. Literal parts are added even if they do not
+        exist, and unreadable directories are skipped.
+        """
         if not parts:
             matched.add(directory)
             return
@@ -157,7 +168,10 @@ class LocalTree:
     def _match_child(
         self, directory: str, name: str, parts: list[str], matched: set[str], symlinks_left: int
     ) -> None:
-        """Continue the pattern walk into `name`, following up to `symlinks_left` symlinks."""
+        """Continue the pattern walk into `name`, following up to `symlinks_left` symlinks.
+
+        A symlink is itself added to `matched`, and its target is resolved within the root.
+        """
         path = f"{directory}/{name}" if directory else name
         try:
             target = os.readlink(os.path.join(self._root, path))

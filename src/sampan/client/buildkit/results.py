@@ -25,6 +25,7 @@ class DirectorySink:
     """A file sync sink (rpc/filesync.py) for a directory. Replaces files with the same name."""
 
     def __init__(self, path: str) -> None:
+        """Open the directory, creating it and its parents if needed."""
         os.makedirs(path, exist_ok=True)
         self._root_fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self._count = 0
@@ -38,7 +39,11 @@ class DirectorySink:
         return False
 
     def announce(self, entry: TarEntry, _said: bytes) -> int | None:
-        """Create an entry; for a regular file return the index of its content, else None."""
+        """Create an entry; for a regular file return the index of its content, else None.
+
+        An existing file of that name is removed now, and a regular file is created at its first
+        `write` or `finish_file`. An existing directory is reused.
+        """
         index = self._count
         self._count += 1
         parts = split_strict(entry.name)
@@ -104,6 +109,10 @@ class DirectorySink:
         os.close(self._root_fd)
 
     def _open_file(self, index: int) -> int:
+        """Return the descriptor of the file with this index, creating the file at first use.
+
+        Raises InvalidArgument if its content was not requested.
+        """
         if index not in self._files:
             raise InvalidArgument(f"content of file {index} was not requested")
         if index not in self._open_fds:
@@ -127,7 +136,11 @@ class DirectorySink:
         return directory
 
     def _create_entry(self, directory: int, name: str, entry: TarEntry, index: int) -> int | None:
-        """Replace an entry in `directory`; return `index` for a regular file, created later."""
+        """Replace an entry in `directory`; return `index` for a regular file, created later.
+
+        An existing directory is kept for a directory entry, and raises OSError for any other.
+        `close` sets the directories' modes and times.
+        """
         if entry.kind is TarKind.DIRECTORY:
             self._directories.append(entry)
             with suppress(FileExistsError):
@@ -147,7 +160,7 @@ class DirectorySink:
         return None
 
     def _create_special(self, directory: int, name: str, entry: TarEntry) -> None:
-        """Create a symbolic link, hard link, FIFO or device in the open `directory`."""
+        """Create a symlink, hard link, FIFO or device. Raises InvalidArgument for other kinds."""
         match entry.kind:
             case TarKind.SYMLINK:
                 os.symlink(entry.link, name, dir_fd=directory)
@@ -180,6 +193,7 @@ class FileSink:
     """
 
     def __init__(self, path: str) -> None:
+        """Open the output; a temporary file gets the mode of the file it replaces, or 0644."""
         self._path = path
         self._temporary = ""
         if path == "-":

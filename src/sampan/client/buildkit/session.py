@@ -79,7 +79,10 @@ class SessionServices:
         self._resources = resources
 
     def make_handlers(self) -> dict[str, Handler]:
-        """Return the handlers for the resources that are present, by gRPC method."""
+        """Return the handlers for the resources that are present, by gRPC method.
+
+        The health check, directories and credentials are always served.
+        """
         handlers: dict[str, Handler] = {
             wire.HEALTH: self._check_health,
             wire.FILES_IN: self._send_directory,
@@ -111,11 +114,13 @@ class SessionServices:
         await _send_message(stream, HealthReply(SERVING))
 
     async def _send_credentials(self, stream: GrpcStream) -> None:
+        """Reply with the user and secret for the requested registry, looked up in a thread."""
         request = decode(wire.CredentialsRequest, await stream.receive() or b"")
         user, secret = await asyncio.to_thread(self._resources.credentials, request.Host)
         await _send_message(stream, wire.CredentialsReply(user, secret))
 
     async def _send_secret(self, stream: GrpcStream) -> None:
+        """Read the requested secret and send its value. Raises NoSuchSecret."""
         request = decode(wire.SecretRequest, await stream.receive() or b"")
         read = self._resources.secrets.get(request.ID)
         if read is None:
@@ -139,6 +144,7 @@ class SessionServices:
         """Receive a build's exported result into its local file or directory.
 
         With `clears`, deletes all other files in the directory if the engine sent the whole result.
+        Raises NotFound for an unknown exporter.
         """
         output = self._resources.outputs.get(int(stream.headers.get(wire.EXPORTER_HEADER, "0")))
         if output is None:
@@ -155,7 +161,7 @@ class SessionServices:
             sink.close()
 
     async def _send_upload(self, stream: GrpcStream) -> None:
-        """Send the engine the offered upload that it names, such as a context from stdin."""
+        """Stream the upload that the engine names, such as a stdin context. Raises NotFound."""
         name = stream.headers.get(wire.UPLOAD_PATH_HEADER, "").rpartition("/")[2]
         source = self._resources.uploads.get(name)
         if source is None:
@@ -171,6 +177,10 @@ class SessionServices:
         await stream.send(b"")
 
     async def _forward_agent(self, stream: GrpcStream) -> None:
+        """Relay bytes between the stream and the requested SSH agent until the agent closes.
+
+        Raises NoSuchAgent, or OSError if its socket cannot be reached.
+        """
         path = self._get_agent(stream.headers.get(wire.SSH_ID_HEADER, ""))
         async with _open_unix_connection(path) as (reader, writer):
             forward_task = asyncio.ensure_future(_forward_to_agent(stream, writer))
@@ -182,7 +192,7 @@ class SessionServices:
                 await asyncio.wait([forward_task])
 
     def _get_agent(self, name: str) -> str:
-        """Return the socket path of the named ssh agent, or raise NoSuchAgent."""
+        """Return the socket path of the named SSH agent ("" is "default"). Raises NoSuchAgent."""
         path = self._resources.agents.get(name or "default")
         if path is None:
             raise NoSuchAgent(name)
@@ -199,6 +209,7 @@ async def _read_chunk(chunks: Iterator[bytes]) -> bytes:
 
 
 async def _receive_file(stream: GrpcStream, path: str) -> None:
+    """Write the stream's bytes to `path` through a FileSink, committed only on success."""
     sink = FileSink(path)
     try:
         while (message := await stream.receive()) is not None:
@@ -222,7 +233,7 @@ async def _open_unix_connection(
 
 
 async def _forward_to_agent(stream: GrpcStream, writer: asyncio.StreamWriter) -> None:
-    """Forward the stream's bytes to the ssh agent's socket, then send EOF."""
+    """Forward the stream's bytes to the SSH agent's socket, then send EOF; ignore OSError."""
     with suppress(OSError):
         while (message := await stream.receive()) is not None:
             writer.write(decode(BytesMessage, message).data)

@@ -37,7 +37,7 @@ TICK_INTERVAL_S = 0.1
 
 
 def make_build_ref() -> str:
-    """Return a random name for a build."""
+    """Return a random build reference of 25 hexadecimal digits."""
     return random_id()[:25]
 
 
@@ -49,9 +49,11 @@ def solve(
     on_status: OnStatus,
     tick: Tick,
 ) -> Mapping[str, str]:
-    """Run a build, and return the exporter response. `tick` is called ten times a second.
+    """Run a build, and return the exporter response.
 
-    Raises CallFailed with the engine's message, SessionLost, and connection errors.
+    `tick` is called ten times a second. The request is sent with a new session id, and a random
+    `Ref` if it has none. Raises CallFailed with the engine's message, SessionLost, and connection
+    errors.
     """
     services = SessionServices(resources).make_handlers()
     session = random_id()
@@ -81,7 +83,10 @@ def _make_headers(
 
 
 def _make_shared_key(resources: SessionResources) -> str:
-    """Return the key by which the engine finds its last copy of these directories."""
+    """Return the key by which the engine finds its last copy of these directories.
+
+    It is the SHA-256 of the hostname and their sorted absolute paths.
+    """
     paths = sorted(os.path.abspath(path) for path in resources.directories.values())
     return sha256("\0".join([os.uname().nodename, *paths]).encode()).hexdigest()
 
@@ -95,7 +100,11 @@ async def _solve(
     on_status: OnStatus,
     tick: Tick,
 ) -> Mapping[str, str]:
-    """Run a build while serving its session; return the exporter's response."""
+    """Run a build while serving its session; return the exporter's response.
+
+    Delivers the remaining status updates first, for at most 5 s after a failure. Closes both
+    connections.
+    """
     session = GrpcConnection(
         UpgradedStream(session_conn),
         is_client=False,

@@ -49,6 +49,7 @@ class BridgedTransport(asyncio.Transport):
             thread.start()
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
+        """Queue the data, pausing the protocol above HIGH_WATER_BYTES; drop it when closing."""
         if self._closing or not data:
             return
         self._queued_bytes += len(data)
@@ -126,5 +127,6 @@ class UpgradedStream:
         return transport, self._hijacked.early, False
 
     def connection_lost(self, exc: Exception | None, /) -> None:
+        """Complete the `disconnected` future, ignoring `exc`."""
         if not self.disconnected.done():
             self.disconnected.set_result(None)

@@ -109,7 +109,7 @@ class PlanExecutor:
         self.warnings: list[str] = []
 
     def set_progress(self, progress: Progress) -> None:
-        """Send further reports to this display."""
+        """Send further reports to this display, and restart the wait timeout."""
         self._progress = progress
         self._waiter = ConditionWaiter(self._api, progress, self.options.wait_timeout_s)
 
@@ -139,7 +139,7 @@ class PlanExecutor:
             await_started_dependencies(self._waiter, self.project, started, members)
 
     def prepare_for_engine(self, plan: ProjectPlan) -> None:
-        """Run the steps that affect no running container; the engine performs the rest."""
+        """Run the network, volume and keep steps, and copy files into kept stopped containers."""
         resource_actions = [
             action for action in plan.actions if action.subject is not Subject.CONTAINER
         ]
@@ -178,7 +178,7 @@ class PlanExecutor:
         gather(checks)
 
     def _try_batch_start(self, plan: ProjectPlan) -> Sequence[PlanAction]:
-        """Try to run the plan with one create-and-start request; return the remaining actions."""
+        """If batchable, run the other actions and try one batch request; return what remains."""
         pairs = plan_batch(self.project, plan)
         if not pairs:
             return plan.actions
@@ -230,7 +230,7 @@ class PlanExecutor:
         return [*waits.values(), *with_waits]
 
     def _prepare_start(self, service: ComposeService, *, uses_update: bool) -> None:
-        """Wait for the service's dependencies, then run its `pre_start` hooks."""
+        """Await dependencies, then run `pre_start` hooks, unless the update is being skipped."""
         dependencies = {
             name: dependency
             for name, dependency in service.depends_on.items()
@@ -255,7 +255,7 @@ class PlanExecutor:
             self._api.create_network(make_network_body(self.project, action.key, network))
 
     def recreate_network(self, action: PlanAction) -> None:
-        """Replace a network: disconnect its containers, and reconnect those that are kept."""
+        """Replace a network: stop outdated containers, disconnect all, reconnect the kept ones."""
         observed_network = self.observed.networks[action.name]
         members = [
             container
@@ -367,6 +367,7 @@ class PlanExecutor:
         self.containers.put(action.key, new_id, action.name)
 
     def restart_container(self, action: PlanAction) -> None:
+        """Stop and start the container, with its hooks; do nothing if an update has failed."""
         if not self._failed_updates:
             self.stop_container(action)
             self.start_container(action)
@@ -374,7 +375,7 @@ class PlanExecutor:
     def _create(
         self, action: PlanAction, name: str, replaced: ObservedContainer | None = None
     ) -> str:
-        """Create the action's container under `name`, record it, and return its id."""
+        """Create and record a container, copy in uploaded secrets, and return its id."""
         service = self.project.services[action.key]
         body = self.make_create_request(service, action, replaced)
         response = self._api.create_container(name, choose_platform(self.project, service), body)
@@ -452,6 +453,7 @@ class PlanExecutor:
         self._resume(action.container)
 
     def _resume(self, container: ObservedContainer) -> None:
+        """Start a suspended container, and run its `post_start` hooks; it is tried only once."""
         self._suspended.remove(container)
         service = self.project.get_all_services().get(container.service)
         hooks = service.post_start if service else ()
@@ -461,6 +463,7 @@ class PlanExecutor:
             run_hooks(self._api, container.service, container.id, hooks, self.on_hook_output)
 
     def stop_container(self, action: PlanAction) -> None:
+        """Stop the action's container after its `pre_stop` hooks."""
         assert action.container is not None
         self._stop(action.container)
 
@@ -473,6 +476,7 @@ class PlanExecutor:
             self._stopped_ids.add(container.id)
 
     def remove_container(self, action: PlanAction) -> None:
+        """Stop the action's container after its `pre_stop` hooks, and remove it."""
         assert action.container is not None
         self._remove(action.container)
 

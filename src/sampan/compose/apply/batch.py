@@ -30,7 +30,10 @@ class CreateStartPair(LightRecord, frozen=True):
 
 
 def plan_batch(project: Project, plan: ProjectPlan) -> Sequence[CreateStartPair]:
-    """Return the plan's containers, dependencies first; () unless all fit in one request."""
+    """Return the plan's containers, dependencies first; () unless all fit in one request.
+
+    Apart from kept containers, each must be only created and started, and be `_is_batchable`.
+    """
     actions = [action for action in plan.actions if action.subject is Subject.CONTAINER]
     actions = [action for action in actions if action.kind is not ActionKind.KEEP]
     creations = {action.name: action for action in actions if action.kind is ActionKind.CREATE}
@@ -65,7 +68,7 @@ def _is_batchable(project: Project, service: ComposeService) -> bool:
 
 
 def make_batch_entry(project: Project, pair: CreateStartPair, config: Json) -> Json:
-    """Build one container's entry in the request that creates and starts several."""
+    """Build one container's entry in the batch request: Name, Platform, After and Config."""
     return {
         "Name": pair.create.name,
         "Platform": choose_platform(project, project.services[pair.create.key]),

@@ -75,17 +75,23 @@ class ProjectChanges:
             self._reporter.done("Planning again")
 
     def list_releases(self) -> list[Json]:
+        """Return the rows of `compose history`, as ReleaseView objects."""
         return list(self._client.get(f"{self._path}/releases"))
 
     def preview_rollback(self, request: Json) -> Json:
+        """Return the RollbackPreview for a RollbackRequest, without changing anything."""
         return dict(self._client.post(f"{self._path}/rollback/preview", body=request))
 
     def cancel(self, change: str, *, for_rollback: bool = False) -> None:
+        """Ask the engine to cancel the change; `for_rollback` says that a rollback follows."""
         query = [("rollback", "1")] if for_rollback else []
         self._client.post(f"{self._path}/changes/{change}/cancel", query)
 
     def finish(self, change: str, error: str = "") -> str:
-        """Acknowledge the result; return a summary of the state after a failure, or ""."""
+        """Acknowledge the result; return a summary of the state after a failure, or "".
+
+        Only the first line of `error` is sent, truncated to 1000 characters.
+        """
         query = [("error", error.partition("\n")[0][:1000])]
         return str(self._client.post(f"{self._path}/changes/{change}/finish", query)["Summary"])
 
@@ -121,7 +127,8 @@ class ProjectChanges:
     def _follow_or_cancel(self, response: Response, change: str) -> None:
         """Follow a change with a temporary SIGINT handler that cancels it.
 
-        Raises KeyboardInterrupt if the change fails after Ctrl-C.
+        A second Ctrl-C interrupts immediately. If the change fails after Ctrl-C, prints its error
+        as warnings and raises KeyboardInterrupt.
         """
 
         def cancel() -> None:
@@ -150,6 +157,7 @@ class ProjectChanges:
             signal.signal(signal.SIGINT, previous)
 
     def _follow(self, response: Response) -> None:
+        """Report a change's events until its result, as `_read_result`; close the response."""
         with closing(response):
             self._read_result(self._client.iter_objects(response))
 
@@ -204,7 +212,11 @@ class ProjectChanges:
 
     @contextmanager
     def record(self, request: Json) -> Iterator[None]:
-        """Add the block to the history afterwards. It replaces nothing, so it needs no lock."""
+        """Add the block to the history afterwards.
+
+        It replaces nothing, so it needs no lock. A SampanError is recorded with its message, and
+        any other exception as an interruption; both propagate. A failure to record is ignored.
+        """
         request = {**request, "Driver": "none", "Error": "the user interrupted it"}
         try:
             yield

@@ -79,7 +79,11 @@ class AwaitedContainer(LightRecord, frozen=True):
 
 
 def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) -> bool:
-    """Return whether the condition holds. Raises DependencyFailed if it never can. Pure."""
+    """Return whether the condition holds.
+
+    Raises DependencyFailed if it never can. Pure. The error is NotCompleted for a nonzero exit
+    status, Unhealthy, or NoHealthcheck. Any exit fails a condition other than COMPLETED.
+    """
     state = inspected["State"]
     status = str(state.get("Status", ""))
     if condition == COMPLETED:
@@ -102,6 +106,7 @@ def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) 
 
 
 def _has_health_check(inspected: Json) -> bool:
+    """Return whether the config has a test other than NONE, or else the state has a health."""
     test = ((inspected.get("Config") or {}).get("Healthcheck") or {}).get("Test") or []
     if test:
         return bool(test[0] != "NONE")
@@ -122,7 +127,8 @@ class RestartLoopDetector:
     ) -> bool:
         """Return whether the condition holds, and report repeated exits.
 
-        Raises DependencyFailed; for a restarting container, the message includes log lines.
+        Raises DependencyFailed; for a restarting container, the message includes log lines. A
+        missing health check raises only after MIN_UPTIME_S.
         """
         try:
             is_met = is_condition_met(member, inspected, condition)
@@ -143,7 +149,11 @@ class RestartLoopDetector:
     def _count_restarts(
         self, member: AwaitedContainer, inspected: Json, reporter: StepReporter
     ) -> None:
-        """Report repeated exits. Raises DependencyFailed if they continue for a minute."""
+        """Report the third restart since the wait began.
+
+        Raises DependencyFailed, with log lines, at a third or later restart after the wait's first
+        minute.
+        """
         count = int(inspected.get("RestartCount") or 0)
         restarts = count - self._initial_counts.setdefault(member.id, count)
         has_restarted = count > self._previous_counts.get(member.id, count)
@@ -167,7 +177,11 @@ class ConditionWaiter:
         self._deadline = time.monotonic() + timeout_s if timeout_s else float("inf")
 
     def wait_until(self, members: Sequence[AwaitedContainer], condition: str) -> None:
-        """Poll until all containers meet the condition. Raises DependencyFailed, Unavailable."""
+        """Poll until all containers meet the condition, reporting each one's progress.
+
+        For RUNNING_OR_HEALTHY, first sleeps for MIN_UPTIME_S. Raises DependencyFailed, or
+        Unavailable on timeout.
+        """
         pending = [
             (member, StepReporter(self._progress, format_container_subject(member.name)))
             for member in members

@@ -13,6 +13,7 @@ class ProjectContainers:
     """The current containers; each change is one operation on a dict, and so safe for threads."""
 
     def __init__(self, observed: Iterable[ObservedContainer]) -> None:
+        """Record the observed containers, except one-off containers and job runs."""
         self._by_id: dict[str, AwaitedContainer] = {}
         self.hooks: set[str] = set()  # the ids of running `pre_start` hooks
         for container in observed:
@@ -34,12 +35,14 @@ class ProjectContainers:
         return by_service
 
     def map_ids(self) -> dict[str, list[str]]:
+        """Return the container ids by service."""
         return {
             service: [container.id for container in containers]
             for service, containers in self.group_by_service().items()
         }
 
     def map_names(self) -> dict[str, list[str]]:
+        """Return the container names by service."""
         return {
             service: [container.name for container in containers]
             for service, containers in self.group_by_service().items()

@@ -35,7 +35,11 @@ def run_hooks(
     hooks: Sequence[LifecycleHook],
     on_output: HookOutputHandler | None = None,
 ) -> None:
-    """Run hooks in the container in order; `on_output` gets each line. Raises SampanError."""
+    """Run hooks in the container in order; `on_output` gets each line.
+
+    Raises SampanError at the first nonzero exit status. Without `on_output`, its message includes
+    the hook's output.
+    """
     for hook in hooks:
         lines: list[str] = []
 

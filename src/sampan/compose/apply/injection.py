@@ -69,7 +69,11 @@ def pack_injected(project: Project, service: ComposeService) -> Iterator[tuple[b
 
 
 def pack_file(target: str, content: bytes, reference: FileReference) -> bytes:
-    """Return a tar archive with one file; parent directory entries would reset their modes."""
+    """Return a tar archive with one file; parent directory entries would reset their modes.
+
+    The file has the current time, and by default mode 0444 and owner root. Raises InvalidArgument
+    for a uid or gid that is not numeric.
+    """
     import io
     import tarfile  # half as slow to load as the rest of the program, and rarely needed
 
@@ -86,7 +90,7 @@ def pack_file(target: str, content: bytes, reference: FileReference) -> bytes:
 
 
 def _parse_id(text: str) -> int:
-    """Parse a numeric user or group id; "" gives 0."""
+    """Parse a numeric user or group id; "" gives 0. Raises InvalidArgument."""
     if text and not text.isdecimal():
         raise InvalidArgument(f'invalid user or group id "{text}"')
     return int(text or 0)

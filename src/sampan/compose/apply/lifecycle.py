@@ -80,11 +80,13 @@ class ProjectContainerOperations(LightRecord, frozen=True):
         )
 
     def stop(self, container: ObservedContainer) -> None:
+        """Run the `pre_stop` hooks if the container is running, then stop it."""
         hooks = self._get_hooks(container, "pre_stop")
         with self._report(container, "Stopping", "Stopped"):
             stop_with_hooks(self.api, container, hooks, self.timeout_s, self.heard)
 
     def restart(self, container: ObservedContainer) -> None:
+        """Restart the container between its `pre_stop` (if running) and `post_start` hooks."""
         run = partial(run_hooks, self.api, container.service, container.id)
         with self._report(container, "Restarting", "Started"):
             if container.is_running:
@@ -105,6 +107,7 @@ class ProjectContainerOperations(LightRecord, frozen=True):
             self.api.unpause_container(container.id)
 
     def remove(self, container: ObservedContainer, *, volumes: bool = False) -> None:
+        """Force-remove the container without hooks; `volumes` includes its anonymous volumes."""
         with self._report(container, "Removing", "Removed"):
             self.api.remove_container(container.id, volumes=volumes, force=True)
 

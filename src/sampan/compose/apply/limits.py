@@ -10,7 +10,11 @@ CDI_SEPARATOR = "="
 
 
 def translate_limits(service: ComposeService) -> Json:
-    """Convert a service's CPU, memory and process limits to host config members."""
+    """Convert a service's CPU, memory and process limits to host config members.
+
+    Also covers `OomScoreAdj` and `ShmSize`. `MemorySwappiness`, `OomKillDisable` and `PidsLimit`
+    are omitted unless they are set.
+    """
     limits: Json = {
         "NanoCpus": round(float(str(service.cpus)) * NANO_CPUS_PER_CPU),
         "CpuShares": service.cpu_shares,
@@ -41,6 +45,7 @@ def translate_limits(service: ComposeService) -> Json:
 
 
 def translate_blkio(service: ComposeService) -> Json:
+    """Convert `blkio_config` to the host config's `Blkio...` members; {} without one."""
     config = service.blkio_config
     if config is None:
         return {}

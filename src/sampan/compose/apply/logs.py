@@ -45,7 +45,10 @@ class LogPrinter:
         self._lock = Lock()
 
     def register(self, names: Iterable[str]) -> None:
-        """Give each name a colour, and widen the prefixes to the longest name."""
+        """Give each name a colour, and widen the prefixes to the longest name.
+
+        A hook's name, such as "web-1 ->", gets the colour of its container.
+        """
         with self._lock:
             for name in names:
                 if name not in self._colours:
@@ -64,7 +67,7 @@ class LogPrinter:
             out.flush()
 
     def print_status(self, name: str, text: str) -> None:
-        """Print a message about a container, without the prefix of its output."""
+        """Print "NAME TEXT" to `out`, without a prefix; in colour mode, erase the line first."""
         with self._lock:
             erase = ERASE_LINE if self._coloured else ""
             self._out.write(f"{erase}{name} {text}\n")
@@ -107,12 +110,14 @@ def read_streams(chunks: Iterable[bytes], *, framed: bool) -> Iterator[tuple[int
 
 
 def _decode_line(line: bytes) -> str:
+    """Decode UTF-8 with replacement characters, and drop a trailing carriage return."""
     return line.removesuffix(b"\r").decode("utf-8", "replace")
 
 
 def make_logs_query(
     *, follow: bool = False, since: str = "", tail: str = "", timestamps: bool = False
 ) -> Query:
+    """Return the query for a container's stdout and stderr logs, omitting unset options."""
     query = [("stdout", "1"), ("stderr", "1")]
     query += [
         (name, "1") for name, is_set in (("follow", follow), ("timestamps", timestamps)) if is_set

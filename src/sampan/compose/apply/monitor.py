@@ -33,7 +33,7 @@ class ContainerChange(LightRecord, frozen=True, kw_only=True):
 
 
 def parse_container_event(event: Json) -> ContainerChange | None:
-    """Return the start or exit that an event reports; None for other events and one-offs."""
+    """Return the start or exit that an event reports; None for other events, one-offs, hooks."""
     action = event.get("Action")
     if action not in {"start", "die"}:
         return None
@@ -92,7 +92,10 @@ class ProjectMonitor:
     def get_next_after_exits(
         self, exited: Collection[str], grace_s: float
     ) -> ContainerChange | None:
-        """Return the next change when nothing is running; None if none of `exited` restarts."""
+        """Return the next change when nothing is running; None if none of `exited` restarts.
+
+        Waits for `grace_s`, and once more if one of them is restarting or running by then.
+        """
         change = self.get_next(grace_s)
         # an inspection waits for a start that is under way
         if change is None and not all(

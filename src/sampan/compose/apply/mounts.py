@@ -57,7 +57,10 @@ def translate_mounts(
     image_volumes: frozenset[str],
     inherited: Sequence[Json],
 ) -> Mounts:
-    """Return a service's binds and mounts. Raises Unsupported for swarm or Windows types."""
+    """Return a service's binds and mounts.
+
+    Raises Unsupported for swarm or Windows mount types, and for external secrets and configs.
+    """
     binds: list[str] = []
     mounts: dict[str, Json] = {}
     inherited_by_target = {mount["Target"]: mount for mount in inherited}
@@ -94,6 +97,7 @@ def is_uploaded(project: Project, volume: VolumeMount) -> bool:
 
 
 def _make_upload_mount(project: Project, source: str, target: str) -> Json:
+    """Return a read-only image mount of the uploaded path `source`."""
     return {
         "Type": IMAGE,
         "Source": project.sent_paths[source].image,
@@ -104,9 +108,10 @@ def _make_upload_mount(project: Project, source: str, target: str) -> Json:
 
 
 def make_uploads_label(project: Project, service: ComposeService) -> str:
-    """Return the value of the label SENT_FILES, or "" if the service has no uploaded files.
+    """Return the label SENT_FILES, a JSON object of digests by target; "" without uploads.
 
-    Secrets get no digest: labels are widely visible, and a short password can be brute-forced.
+    Secrets get an empty digest: labels are widely visible, and a short password can be
+    brute-forced.
     """
     sources = {
         volume.target: volume.source for volume in service.volumes if is_uploaded(project, volume)
@@ -122,7 +127,10 @@ def make_uploads_label(project: Project, service: ComposeService) -> str:
 
 
 def _add_file_mount(mounts: dict[str, Json], kind: str, file: FileObject, target: str) -> None:
-    """Add a read-only bind for a secret or config file. Raises Unsupported if it is external."""
+    """Add a read-only bind for a secret or config, if it comes from a file.
+
+    Raises Unsupported if it is external.
+    """
     if file.external:
         raise Unsupported(f"unsupported external {kind} {file.name}")
     if file.file:
@@ -136,7 +144,11 @@ def _add_file_mount(mounts: dict[str, Json], kind: str, file: FileObject, target
 
 
 def _format_bind(project: Project, volume: VolumeMount) -> str:
-    """Return "source:target:options", or "" if the short form can't express the mount."""
+    """Return "source:target:options", or "" if the short form can't express the mount.
+
+    Only binds and named volumes without further options qualify. The options are `ro` or `rw`, and
+    a bind's SELinux label.
+    """
     options = ["ro" if volume.read_only else "rw"]
     if volume.type == BIND:
         if _needs_bind_options(volume.bind):
@@ -179,6 +191,10 @@ def get_volume_name(project: Project, key: str) -> str:
 
 
 def _make_mount(project: Project, service: ComposeService, volume: VolumeMount) -> Json:
+    """Return the long form of a bind, volume, tmpfs or image mount.
+
+    Raises Unsupported for any other type.
+    """
     mount: Json = {"Type": volume.type, "Target": volume.target}
     if volume.read_only:
         mount["ReadOnly"] = True
@@ -213,6 +229,7 @@ def _make_mount(project: Project, service: ComposeService, volume: VolumeMount) 
 
 
 def _make_bind_options(bind: BindOptions | None) -> Json:
+    """Return `CreateMountpoint`, and any propagation and recursion option; {} for None."""
     if bind is None:
         return {}
     options: Json = {"CreateMountpoint": bind.create_host_path}

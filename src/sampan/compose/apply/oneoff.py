@@ -48,7 +48,11 @@ def name_oneoff_container(project: Project, service: ComposeService, slug: str) 
 
 
 def apply_run_options(service: ComposeService, options: OneOffOptions, base: str) -> ComposeService:
-    """Return the service with the options of `run` applied; paths are relative to `base`."""
+    """Return the service with the options of `run` applied; paths are relative to `base`.
+
+    Clears the restart policy, container name and scale. Environment, labels, capabilities and
+    volumes are merged. An entrypoint without a command clears the service's command.
+    """
     changes: dict[str, Any] = {  # fields of Service, checked by its constructor
         "restart": "no",
         "container_name": "",

@@ -24,7 +24,11 @@ _SHARED_RESOURCE_NAMES = {
 def resolve_references(
     service: ComposeService, containers: Mapping[str, Sequence[str]]
 ) -> ComposeService:
-    """Replace references to other services by their containers' ids. Raises NotFound."""
+    """Replace references to other services by the id of each one's first container.
+
+    Covers `network_mode`, `ipc`, `pid` and `volumes_from`, where a `container:` prefix is dropped.
+    Raises NotFound if such a service has no container.
+    """
 
     def get_container_id(key: str, service_name: str) -> str:
         if not containers.get(service_name):

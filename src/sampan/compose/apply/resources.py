@@ -11,6 +11,10 @@ from sampan.compose.plan.observe import ObservedContainer
 
 
 def make_network_body(project: Project, key: str, network: ComposeNetwork) -> Json:
+    """Return a network's create request, with Compose's labels and config hash.
+
+    `EnableIPv4`, `EnableIPv6` and `IPAM` are included only if they are configured.
+    """
     labels = make_resource_labels(project.name, NETWORK, key, hash_network(network), network.labels)
     body: Json = {
         "Name": network.name,
@@ -42,6 +46,7 @@ def make_network_body(project: Project, key: str, network: ComposeNetwork) -> Js
 
 
 def make_volume_body(project: Project, key: str, volume: ComposeVolume) -> Json:
+    """Return a volume's create request, with Compose's labels and config hash."""
     return {
         "Name": volume.name,
         "Driver": volume.driver,
@@ -53,7 +58,10 @@ def make_volume_body(project: Project, key: str, volume: ComposeVolume) -> Json:
 
 
 def read_endpoint(api: EngineApi, container: str, network: str) -> Json:
-    """Return the settings with which a container was connected to a network."""
+    """Return a connected container's non-empty settings for the network.
+
+    These are `Aliases`, `Links`, `IPAMConfig`, `DriverOpts` and `GwPriority`.
+    """
     endpoints = api.inspect_container(container)["NetworkSettings"]["Networks"]
     keys = ("Aliases", "Links", "IPAMConfig", "DriverOpts", "GwPriority")
     return {name: value for name, value in endpoints[network].items() if name in keys and value}
@@ -65,7 +73,10 @@ def list_inherited_volumes(
     image_volumes: frozenset[str],
     replaced: ObservedContainer | None,
 ) -> Sequence[Json]:
-    """Return the replaced container's volumes, so that anonymous ones carry over."""
+    """Return all volume mounts of the replaced container, so that anonymous ones carry over.
+
+    Returns () without `replaced`, or if neither the service nor its image has anonymous volumes.
+    """
     anonymous = any(v.type == "volume" and not v.source for v in service.volumes)
     if replaced is None or not (anonymous or image_volumes):
         return ()

@@ -144,10 +144,11 @@ class Rollback:
         return self._api.restore_data(self._name, body)
 
     def restore_containers(self, project: Project | None, progress: Progress) -> None:
-        """Restore the previous containers and record the change; hooks come from `project`.
+        """Restore the previous containers, start them and record the change.
 
-        Raises Conflict if a container does not become ready, or if another command started the
-        newer version after the data restore began.
+        Hooks come from `project`. Migrations are restored but not run, with a warning. Raises
+        Conflict if a container does not become ready, or if another command started the newer
+        version after the data restore began.
         """
         api = self._api
         starts: dict[str, StageCallbacks] = {}
@@ -203,7 +204,7 @@ class Rollback:
     def _restore_previous(
         self, container: ObservedContainer, callbacks: StageCallbacks, progress: Progress
     ) -> None:
-        """Replace a container with its previous version."""
+        """Replace a container with its previous version; stored files override current ones."""
         host = self._api.inspect_container(container.id)["HostConfig"]
         request = _make_request(self.versions[container.service], container, host)
         if request["Files"]:
@@ -211,7 +212,10 @@ class Rollback:
         replace_container(self._api, progress, container.name, request, callbacks)
 
     def _start_all(self, starts: Mapping[str, StageCallbacks], progress: Progress) -> None:
-        """Start the containers of these names. Raises Conflict, which names all that are down."""
+        """Start the named containers in turn, running their hooks and awaiting readiness.
+
+        Continues after a failure, and finally raises Conflict, which names all that failed.
+        """
         failures = {}
         for name, callbacks in starts.items():
             try:
@@ -226,12 +230,16 @@ class Rollback:
             raise Conflict("\n".join([summary, *failures.values()]))
 
     def _must_stop_first(self, container: ObservedContainer) -> bool:
+        """Return whether it is a live migration, or its replicas share a writable mount."""
         if container.service in self.migrations:
             return container.is_alive  # or the engine would start its successor
         return self._shares_with_replica(container)
 
     def _shares_with_replica(self, container: ObservedContainer) -> bool:
-        """Return whether a rolling update would let two versions write to the same volume."""
+        """Return whether a rolling update would let two versions write to the same volume.
+
+        Sockets don't count. Returns False if the previous version has `share-volumes` enabled.
+        """
         labels = self.versions[container.service]["Config"]["Labels"]
         if read_labels(labels).get(UPDATE_SETTING + SHARE_VOLUMES) == "true":
             return False
@@ -318,7 +326,7 @@ def _list_attempts(changes: list[Json], change: Json) -> list[Json]:
 
 
 def _list_services(change: Json, *, with_data: bool) -> list[str]:
-    """Return the services for which there is something to undo in a change."""
+    """Return a change's replaced services; `with_data` adds failed ones that left traces."""
     failed = (failure["Service"] for failure in change.get("Failed") or () if failure["LeftTraces"])
     return [*group_by_service(change), *(failed if with_data else ())]
 
@@ -352,10 +360,10 @@ def _map_undone(changes: list[Json], selected: dict[str, Json]) -> dict[str, Jso
 
 
 def _make_request(previous: Json, container: ObservedContainer, current_host_config: Json) -> Json:
-    """Adapt the previous container's create request to the replica that it replaces.
+    """Return a replace request that adapts the previous container to this replica.
 
-    The replica keeps its number, name, anonymous volumes and references to other containers.
-    `current_host_config` is the replica's HostConfig.
+    It has `Config`, `ImageId` and `Files`. The replica keeps its number, name, anonymous volumes
+    and references to other containers. `current_host_config` is the replica's HostConfig.
     """
     config = previous["Config"]
     host = dict(config["HostConfig"])
@@ -388,7 +396,10 @@ def _make_request(previous: Json, container: ObservedContainer, current_host_con
 def _list_replaced_before_kill(
     changes: list[Json], containers: Sequence[ObservedContainer]
 ) -> set[str]:
-    """Return the containers that the last change replaced, if it is an unfinished rollback."""
+    """Return the names that the last change replaced, if it is an unfinished rollback.
+
+    A rollback is unfinished if one of these containers is still in state `created`.
+    """
     if len(changes) < 2 or changes[-1]["Command"] != "rollback":
         return set()
     names = {replacement["Name"] for replacement in changes[-1]["Replaced"]}

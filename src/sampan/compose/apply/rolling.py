@@ -30,7 +30,11 @@ _STATUS_TEXT_BY_STAGE = {
 def make_stage_callbacks(
     api: EngineApi, project: Project, service: ComposeService
 ) -> StageCallbacks:
-    """Return the work that the service needs from the client during a replacement."""
+    """Return the work that the service needs from the client during a replacement.
+
+    "created" copies secrets and configs, "started" runs `post_start` hooks, and "stopping" runs
+    `pre_stop` hooks. Stages without work are omitted.
+    """
     callbacks: dict[str, Callable[[str], None]] = {}
     if list_injected(project, service):
         callbacks["created"] = partial(inject_files, api, project, service)
@@ -43,7 +47,11 @@ def make_stage_callbacks(
 def replace_container(
     api: EngineApi, progress: Progress, name: str, request: Json, callbacks: StageCallbacks
 ) -> str:
-    """Replace the container of this name, and return the new one's id. Raises EngineError."""
+    """Replace the container of this name, report progress, and return the new one's id.
+
+    The engine pauses at each stage in `callbacks`. Raises EngineError, or Unavailable if the engine
+    stops.
+    """
     reporter = StepReporter(progress, format_container_subject(name))
     reporter.working("Replacing")
     try:
@@ -90,7 +98,7 @@ def _follow_stages(
 
 
 def join_failures(errors: Sequence[SampanError]) -> SampanError:
-    """Combine the errors of concurrent updates into one error."""
+    """Return a single error unchanged, or else a Conflict with one message per line."""
     if len(errors) == 1:
         return errors[0]
     return Conflict("\n".join(error.message for error in errors))
@@ -150,7 +158,10 @@ def record_change(
 def record_actions(
     api: EngineApi, project: Project, command: str, actions: Sequence[PlanAction]
 ) -> AbstractContextManager[None]:
-    """Return `record_change` for the containers that the actions recreate or replace."""
+    """Return `record_change` for the containers that the actions recreate or replace.
+
+    Requests snapshots for the services whose snapshot setting is "true".
+    """
     kinds = {ActionKind.RECREATE, ActionKind.REPLACE}
     service_by_id = {
         action.container.id: action.key

@@ -47,7 +47,12 @@ def make_hook_body(
     replica: str,
     names: Mapping[str, Sequence[str]],
 ) -> Json:
-    """Return the create request of a hook's container. `names` are each service's containers."""
+    """Return the create request of a hook's container.
+
+    `names` are each service's containers. It mounts the volumes of `replica`, and has no health
+    check or service aliases. Besides the hook's own labels, it has only the project, service,
+    version and hook labels.
+    """
     hook = resolve_labels(hook, discard=True)
     hook = resolve_environment(hook, project.environment, lambda _warning: None)
     hook = resolve_references(hook, names)
@@ -72,7 +77,11 @@ class PreStartHookRunner(LightRecord, frozen=True):
     heard: HookOutputHandler | None
 
     def run(self, service: ComposeService, *, uses_update: bool) -> None:
-        """Run the hooks in order, unless a replica keeps running. Raises DependencyFailed."""
+        """Run the hooks in order, removing each successful container with its volumes.
+
+        Does nothing if the service has no container, or has a live one and `uses_update` is false.
+        Raises DependencyFailed, with the last log lines, for a nonzero exit status.
+        """
         containers = list_containers(self.api, self.project.name)
         replicas = [container for container in containers if container.service == service.name]
         if not replicas or (any(replica.is_alive for replica in replicas) and not uses_update):
@@ -86,7 +95,10 @@ class PreStartHookRunner(LightRecord, frozen=True):
                 self.api.remove_container(container, volumes=True)
 
     def _create(self, name: str, hook: ComposeService, replica: str) -> str:
-        """Create a hook's container and return its id; remove any left by an earlier attempt."""
+        """Create a hook's container with its secrets and configs, and return its id.
+
+        First removes the container of an earlier attempt.
+        """
         for old in self.api.list_containers([f"{labels.PROJECT}={self.project.name}", labels.HOOK]):
             if f"/{name}" in old["Names"]:
                 self.api.remove_container(old["Id"], force=True)

@@ -34,10 +34,12 @@ _TARGET_ACTIONS = {
 
 
 def encode_bytes(content: bytes) -> str:
+    """Encode the bytes as base64, for JSON."""
     return b2a_base64(content, newline=False).decode()
 
 
 def translate_hooks(service: ComposeService) -> Json:
+    """Return the service's `PostStart` and `PreStop` hooks as exec requests."""
     return {
         "PostStart": list(map(translate_hook, service.post_start)),
         "PreStop": list(map(translate_hook, service.pre_stop)),
@@ -74,9 +76,11 @@ class TargetBuilder:
         return sorted(self._actions.get(service, {}).values(), key=lambda action: action.number)
 
     def build(self, checked: frozenset[str]) -> Json:
-        """Return the target. New containers of `checked` services must become ready.
+        """Return the DeployTarget.
 
-        If the client performs the steps, the target only says which containers change.
+        New containers of `checked` services must become ready. Services are in dependency order,
+        without jobs. If the client performs the steps, the target only says which containers
+        change.
         """
         project = self._project
         options = self._executor.options
@@ -102,6 +106,10 @@ class TargetBuilder:
         }
 
     def _build_service(self, service: ComposeService) -> Json:
+        """Return a TargetService; it has hooks and dependencies only if the engine runs the plan.
+
+        `Version` is "" unless the service gets a new container.
+        """
         project = self._project
         actions = self._list_actions(service.name)
         has_new = any(action.kind in CREATING_ACTIONS for action in actions)
@@ -126,6 +134,7 @@ class TargetBuilder:
         return target
 
     def _find_image_id(self, service: ComposeService) -> str:
+        """Return the ID of the service's observed image, or ""."""
         image = self._executor.observed.images.get(get_service_image_name(self._project, service))
         return image.id if image else ""
 
@@ -141,6 +150,11 @@ class TargetBuilder:
         return hash_bytes(b"\0".join([*map(str.encode, texts), *contents]))
 
     def _build_container(self, service: ComposeService, action: PlanAction) -> Json:
+        """Return a TargetContainer; it has a `Template` only if the engine must create it.
+
+        The template pins the image ID unless a platform is set, and has `HashText` if the service
+        refers to other containers.
+        """
         container: Json = {
             "Name": action.name,
             "Action": _TARGET_ACTIONS[action.kind],
@@ -157,6 +171,7 @@ class TargetBuilder:
         return {**container, "Template": template}
 
     def _build_template(self, service: ComposeService, config: Json) -> Json:
+        """Return a ContainerTemplate with the config, the platform and the copied files."""
         return {
             "Config": config,
             "Platform": choose_platform(self._project, service),
@@ -186,5 +201,6 @@ class TargetBuilder:
 
 
 def _render_with_placeholders(service: ComposeService, names: Mapping[str, Sequence[str]]) -> str:
+    """Render the service's hashed text with `{id of NAME}` for each referenced container."""
     placeholders = {other: [f"{{id of {name}}}" for name in names[other]] for other in names}
     return render_hashed_service(drop_access_modes(resolve_references(service, placeholders)))

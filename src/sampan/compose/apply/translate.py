@@ -81,13 +81,18 @@ def choose_platform(project: Project, service: ComposeService) -> str:
 
 
 def make_replica_name(project: Project, service: ComposeService, number: int) -> str:
+    """Return the service's `container_name`, or else PROJECT-SERVICE-NUMBER."""
     return service.container_name or project.separator.join(
         (project.name, service.name, str(number))
     )
 
 
 def make_create_body(project: Project, service: ComposeService, inputs: CreateInputs) -> Json:
-    """Return the create request for a container of the service. Raises UnsupportedServiceKey."""
+    """Return the create request for a container of the service, with Compose's labels.
+
+    Raises Unsupported for an unsupported key or mount, and InvalidArgument for an incomplete health
+    check.
+    """
     check_supported(service)
     mounts = translate_mounts(project, service, inputs.image_volumes, inputs.inherited)
     exposed, bindings = _translate_ports(service)
@@ -148,6 +153,7 @@ def format_environment(variables: Mapping[str, str | None]) -> list[str]:
 
 
 def translate_healthcheck(config: Healthcheck) -> Json:
+    """Return the API's health check without unset members; `disable` gives the test NONE."""
     healthcheck = {
         "Test": ["NONE"] if config.disable else list(config.test),
         "Interval": config.interval,
@@ -171,7 +177,10 @@ def _translate_ports(service: ComposeService) -> tuple[Json, Json]:
 
 
 def translate_restart(service: ComposeService) -> Json:
-    """Return the restart policy; that of `deploy` wins over `restart`."""
+    """Return the restart policy; that of `deploy` wins over `restart`.
+
+    A `deploy` condition other than `none` or `on-failure` becomes `always`.
+    """
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None:
         name = {"none": "no", "on-failure": "on-failure"}.get(policy.condition, "always")
@@ -191,6 +200,7 @@ def choose_network_mode(project: Project, service: ComposeService) -> str:
 def _translate_host_config(
     project: Project, service: ComposeService, inputs: CreateInputs, mounts: Mounts, bindings: Json
 ) -> Json:
+    """Return the service's HostConfig; `Init` and `Umask` are included only if they are set."""
     logging = service.logging
     host: Json = {
         "Binds": list(mounts.binds),
@@ -255,7 +265,11 @@ def _translate_isolation(service: ComposeService) -> Json:
 
 
 def list_links(project: Project, service: ComposeService, inputs: CreateInputs) -> list[str]:
-    """Return "container:alias" entries for the service's `links` and `external_links`."""
+    """Return "container:alias" entries for the service's `links` and `external_links`.
+
+    Each container of a linked service gets three aliases: the link's alias or service name, its
+    name without the project prefix, and its full name.
+    """
     links: list[str] = []
     for link in service.links:
         target, _, alias = link.partition(":")
@@ -293,7 +307,10 @@ def make_endpoints(project: Project, service: ComposeService, inputs: CreateInpu
 def _list_aliases(
     service: ComposeService, attachment: NetworkAttachment | None, inputs: CreateInputs
 ) -> list[str]:
-    """Return a container's DNS names on a network: its own, its service's and aliases."""
+    """Return a container's DNS names on a network: its own, its service's and aliases.
+
+    Without `inputs.aliases`, only its own. `use_service_name_alias: false` omits the service's.
+    """
     names = [inputs.name] if inputs.name else []
     if inputs.aliases:
         if attachment is None or attachment.use_service_name_alias is not False:

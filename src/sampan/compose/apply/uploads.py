@@ -31,9 +31,10 @@ _MODE_MASK = 0o755  # checkouts differ in the other bits
 
 
 def read_files(project: Project, mounted: Collection[str], copied: Collection[str]) -> Project:
-    """Return the project with the secrets' contents, and the digests of the mounted paths.
+    """Return the project with the digests of the `mounted` paths, and `copied` secrets inline.
 
-    Raises InvalidArgument if a file cannot be read.
+    Those secrets lose their `file`, and are listed in `sent_secrets`. Raises InvalidArgument if a
+    file cannot be read.
     """
     secrets = dict(project.secrets)
     keys = set()
@@ -79,6 +80,7 @@ def _upload_path(api: EngineApi, project: Project, path: str, progress: Progress
 
 
 def _make_image_name(project: Project, relative: str) -> str:
+    """Return `PROJECT-files:TAG`; the tag is the sanitized end of the path plus a short hash."""
     repository = re.sub(r"[^a-z0-9]+", "-", f"{project.name}-files")
     tag_prefix = re.sub(r"[^A-Za-z0-9.]+", "-", relative)[-60:].strip(".-") or "project"
     return f"{repository}:{tag_prefix}-{hashlib.sha256(os.fsencode(relative)).hexdigest()[:6]}"
@@ -95,7 +97,11 @@ def _walk(file_path: Path, entry: str) -> Iterator[tuple[str, Path, int]]:
 
 
 def _hash_tree(path: str) -> str:
-    """Return a digest of the names, permissions and contents at a path."""
+    """Return a digest of the names, types, permissions and contents at a path.
+
+    Ignores times, owners and mode bits outside 0755. Raises InvalidArgument if a file is
+    unreadable.
+    """
     hasher = hashlib.sha256()
     with _wrap_os_error(path):
         for entry, file_path, mode in _walk(Path(path).resolve(), UPLOAD_SUBPATH):

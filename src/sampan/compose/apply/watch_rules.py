@@ -53,7 +53,11 @@ class ServiceWatchRule(LightRecord, frozen=True):
         return Path(self.rule.path)
 
     def is_ignored(self, path: Path) -> bool:
-        """Return whether the path is outside the rule's directory or matches an ignore pattern."""
+        """Return whether the path is outside the rule's directory or matches an ignore pattern.
+
+        The patterns are the rule's `ignore`, editors' temporary files, and the build's
+        .dockerignore.
+        """
         relative = _make_relative(path, self.root)
         if relative is None:
             return True

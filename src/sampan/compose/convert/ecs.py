@@ -35,6 +35,10 @@ _DEPLOY_REASONS = {
 
 
 def convert_to_ecs(source: ConversionSource) -> tuple[Manifest, ConversionReport]:
+    """Return the project's task definition, and a report of dropped and changed settings.
+
+    Provider services are omitted. More than ten containers are reported, but still converted.
+    """
     report = ConversionReport()
     project = source.project
     volumes = TaskVolumes(project, report)
@@ -80,7 +84,10 @@ def _report_networks(project: Project, report: ConversionReport) -> None:
 
 
 def _convert_platform(project: Project, report: ConversionReport) -> dict[str, str]:
-    """Return the ECS `runtimePlatform` that the services share, or an empty dict."""
+    """Return the ECS `runtimePlatform` that the services share, or an empty dict.
+
+    Reports differing platforms, and any other than Linux on amd64 or arm64, as dropped.
+    """
     platforms = {service.platform for service in project.services.values() if service.platform}
     if len(platforms) > 1:
         report.add_dropped(

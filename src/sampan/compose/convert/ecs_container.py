@@ -176,7 +176,11 @@ def _convert_secrets(
 
 
 def _convert_ports(service: ComposeService, report: ConversionReport) -> list[dict[str, Any]]:
-    """Return ECS port mappings; report and omit loopback ports and unsupported protocols."""
+    """Return ECS port mappings; report and omit loopback ports and unsupported protocols.
+
+    Also reports that a host IP is dropped, and that a range uses its first port. Duplicates are
+    merged, and `hostPort` 0 means any.
+    """
     mappings: dict[tuple[int, str, int], dict[str, Any]] = {}
     for port in service.ports:
         key = f"ports.{port.target}"
@@ -206,13 +210,18 @@ def _convert_ports(service: ComposeService, report: ConversionReport) -> list[di
 
 
 def _list_dependencies(project: Project, service: ComposeService) -> list[str]:
+    """Return the names in `depends_on` that are enabled services of the project."""
     return [name for name in service.depends_on if name in project.services]
 
 
 def _convert_links(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> list[str]:
-    """Return links that let the service resolve its dependencies by name; ECS rejects cycles."""
+    """Return links that let the service resolve its dependencies by name; ECS rejects cycles.
+
+    Adds `NAME:ALIAS` for aliased `links`. Reports a dropped network mode or endpoint settings, and
+    the reduced name resolution.
+    """
     if service.network_mode not in {"", "bridge", "default"}:
         report.add_dropped(service.name, "network_mode", "can only be set for the whole task")
     for key, attachment in service.networks.items():
@@ -237,6 +246,10 @@ def _convert_links(
 def _convert_dependencies(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> list[dict[str, str]]:
+    """Return the `dependsOn` entries, with the condition START, HEALTHY or SUCCESS.
+
+    HEALTHY becomes START if the Compose file has no health check. Reports that, and `restart`.
+    """
     dependencies = []
     for name in _list_dependencies(project, service):
         dependency = service.depends_on[name]
@@ -264,7 +277,10 @@ def _convert_dependencies(
 
 
 def _convert_health(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
-    """Convert the health check, clamping values to ECS limits and reporting each change."""
+    """Convert the health check, clamping values to ECS limits and reporting each change.
+
+    Returns {} without a health check. `start_interval` is reported as dropped.
+    """
     check = find_health_check(service, report)
     if check is None:
         return {}
@@ -296,6 +312,10 @@ def _convert_health(service: ComposeService, report: ConversionReport) -> dict[s
 def _convert_restart(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> dict[str, Any]:
+    """Return the ECS `restartPolicy`; {} for a job, or if no policy is stated.
+
+    `on-failure` ignores exit code 0. A limit on attempts is reported as dropped.
+    """
     policy = read_restart(service)
     if not policy.stated or is_job(project, service):
         return {}
@@ -308,6 +328,7 @@ def _convert_restart(
 
 
 def _convert_logging(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
+    """Return the `logConfiguration`; {} if unset, or for a driver reported as unsupported."""
     if service.logging is None:
         return {}
     driver = service.logging.driver or "json-file"
@@ -320,6 +341,7 @@ def _convert_logging(service: ComposeService, report: ConversionReport) -> dict[
 def _convert_volumes_from(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> list[dict[str, Any]]:
+    """Return the `volumesFrom` entries; report and omit `container:` sources."""
     sources = []
     for text in service.volumes_from:
         name, _, mode = text.partition(":")
@@ -338,7 +360,11 @@ def _convert_volumes_from(
 
 
 def _convert_resources(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
-    """Convert a service's CPU, memory and GPU amounts to ECS container members."""
+    """Convert a service's CPU, memory and GPU amounts to ECS container members.
+
+    CPUs become shares (1024 each), preferring the reservation. Memory is at least 6 MiB; if none is
+    set, 128 MiB are reserved. Reports that default, and the loss of a CPU limit.
+    """
     limits = read_limits(service, report)
     cpus = limits.reserved_cpus or limits.cpus
     if limits.cpus:
@@ -375,7 +401,10 @@ def _convert_security_options(service: ComposeService, report: ConversionReport)
 
 
 def _convert_settings(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
-    """Convert a service's DNS, labels, ulimits and other plain settings for ECS."""
+    """Convert a service's DNS, labels, ulimits and other plain settings for ECS.
+
+    Caps the stop timeout at 120 s, drops `host-gateway` hosts, and reports both.
+    """
     stop_timeout_s = (
         to_whole_seconds(service.stop_grace_period, 0) if service.stop_grace_period else None
     )

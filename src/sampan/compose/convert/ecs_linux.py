@@ -20,6 +20,10 @@ _PERMISSIONS = {"r": "read", "w": "write", "m": "mknod"}
 
 
 def convert_linux_parameters(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
+    """Return the non-empty `linuxParameters`; capabilities lose their `CAP_` prefix.
+
+    Covers capabilities, devices, init, shared memory, tmpfs and swap, with sizes in MiB.
+    """
     added = [capability.removeprefix("CAP_") for capability in service.cap_add]
     dropped = [capability.removeprefix("CAP_") for capability in service.cap_drop]
     return drop_empty(
@@ -35,6 +39,7 @@ def convert_linux_parameters(service: ComposeService, report: ConversionReport) 
 
 
 def _convert_devices(service: ComposeService) -> list[dict[str, Any]]:
+    """Return the ECS devices, with the permissions spelled out as read, write and mknod."""
     return [
         drop_empty(
             {
@@ -48,6 +53,11 @@ def _convert_devices(service: ComposeService) -> list[dict[str, Any]]:
 
 
 def _convert_swap(service: ComposeService, report: ConversionReport) -> dict[str, int]:
+    """Return `maxSwap` (`memswap_limit` minus `mem_limit`, in MiB) and `swappiness`, if set.
+
+    Reports as dropped a swap limit that is unlimited or has no fitting memory limit, and a
+    swappiness without `maxSwap`. Swappiness is capped at 100.
+    """
     swap: dict[str, int] = {}
     if service.memswap_limit:
         if service.memswap_limit > service.mem_limit > 0:
@@ -67,7 +77,10 @@ def _convert_swap(service: ComposeService, report: ConversionReport) -> dict[str
 def _convert_tmpfs_mounts(
     service: ComposeService, report: ConversionReport
 ) -> list[dict[str, Any]]:
-    """Convert a service's tmpfs mounts to ECS `tmpfs` entries."""
+    """Convert the service's `tmpfs` key and its tmpfs volumes to ECS `tmpfs` entries.
+
+    A missing size is reported, and defaults to 64 MiB.
+    """
     mounts = []
     for text in service.tmpfs:
         path, options = parse_tmpfs(text)

@@ -27,7 +27,10 @@ class TaskVolumes:
         return [{"name": name, **volume} for name, volume in self._definitions.items()]
 
     def _add(self, name: str, definition: dict[str, Any]) -> str:
-        """Define a volume and return its name, with a numeric suffix if the name is taken."""
+        """Define a volume and return its sanitized name.
+
+        An identical definition is reused; a different one with the same name gets a numeric suffix.
+        """
         name = _INVALID_NAME_CHARS.sub("-", name).strip("-")[:250]
         base = name
         count = 1
@@ -38,7 +41,11 @@ class TaskVolumes:
         return name
 
     def convert_mounts(self, service: ComposeService) -> list[dict[str, Any]]:
-        """Return the service's mount points, and define the volumes that they refer to."""
+        """Return the service's mount points, and define the volumes that they refer to.
+
+        Skips tmpfs mounts. Reports unsupported mount types, subpaths and bind options as dropped,
+        and that a bind's source must exist on every host.
+        """
         mount_points = []
         for mount in service.volumes:
             key = f"volumes.{mount.target}"

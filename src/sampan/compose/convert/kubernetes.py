@@ -73,6 +73,11 @@ _ATTACHMENT_KEYS = ("interface_name", "priority", "gw_priority")
 def convert_to_kubernetes(
     source: ConversionSource, *, service_type: str = LOAD_BALANCER, volumes_at_root: bool = False
 ) -> tuple[list[Manifest], ConversionReport]:
+    """Return the manifests in apply order, and a report of dropped and changed settings.
+
+    `service_type` is the type of the Services for published ports. `volumes_at_root` mounts each
+    claim's root instead of its `data` directory. Provider services are omitted.
+    """
     scope = KubernetesScope(source, service_type, volumes_at_root=volumes_at_root)
     files = FileManifests(scope)
     for name in scope.project.services:  # assign names in service order, not on first use

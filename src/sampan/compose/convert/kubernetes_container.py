@@ -65,7 +65,11 @@ def convert_container(
 
 
 def convert_pre_start(scope: KubernetesScope, service: ComposeService, name: str) -> list[Manifest]:
-    """Return an init container for each `pre_start` hook."""
+    """Return an init container named NAME-before-N for each `pre_start` hook.
+
+    The image defaults to the service's. Reports a hook's user, privileges and other unsupported
+    keys as dropped.
+    """
     init_containers = []
     for index, hook in enumerate(service.pre_start, 1):
         if hook.user or hook.privileged:
@@ -112,6 +116,7 @@ def _convert_image(scope: KubernetesScope, service: ComposeService) -> str:
 
 
 def _convert_pull_policy(report: ConversionReport, service: ComposeService) -> str:
+    """Return the `imagePullPolicy`, or ""; an age-based policy is reported and becomes Always."""
     policy = service.pull_policy
     if policy in _REFRESH_POLICIES or policy.startswith("every_") or service.pull_refresh_after:
         report.add_changed(
@@ -122,6 +127,7 @@ def _convert_pull_policy(report: ConversionReport, service: ComposeService) -> s
 
 
 def _convert_environment(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
+    """Return the `env` entries with dollars escaped; skip unset values, report invalid names."""
     variables = []
     for name, text in service.environment.items():
         if text is None:
@@ -136,6 +142,11 @@ def _convert_environment(scope: KubernetesScope, service: ComposeService) -> lis
 
 
 def _convert_ports(service: ComposeService) -> list[Manifest]:
+    """Return the container's published and exposed ports, named like "tcp-80".
+
+    A host-mode port gets its first published port as `hostPort`, and its `hostIP`. In the host
+    network, every other port gets its own number as `hostPort`.
+    """
     ports = []
     host_ports = list_host_ports(service)
     for number, protocol in list_container_ports(service):
@@ -155,6 +166,7 @@ def _convert_ports(service: ComposeService) -> list[Manifest]:
 
 
 def _convert_resources(report: ConversionReport, service: ComposeService) -> Manifest:
+    """Return non-empty `limits` (CPU, memory, `nvidia.com/gpu`) and `requests` (CPU, memory)."""
     amounts = read_limits(service, report)
     limits = {"cpu": format_cpu(amounts.cpus)} if amounts.cpus else {}
     limits |= {"memory": format_memory(amounts.memory_bytes)} if amounts.memory_bytes else {}
@@ -165,9 +177,10 @@ def _convert_resources(report: ConversionReport, service: ComposeService) -> Man
 
 
 def _convert_probes(report: ConversionReport, service: ComposeService) -> Manifest:
-    """Return the health check as readiness and liveness probes.
+    """Return the health check as readiness and liveness probes; {} without one.
 
-    Docker doesn't count failures in the start period, so a startup probe waits that long.
+    Docker doesn't count failures in the start period, so a startup probe waits that long. Uses
+    Docker's defaults, and reports rounded times and a `start_interval` without a start period.
     """
     check = find_health_check(service, report)
     if check is None:
@@ -204,7 +217,10 @@ def _convert_test(check: Healthcheck) -> list[str]:
 
 
 def _convert_lifecycle(report: ConversionReport, service: ComposeService) -> Manifest:
-    """Convert the first `post_start` and `pre_stop` hook to Kubernetes lifecycle hooks."""
+    """Convert the first `post_start` and `pre_stop` hook to Kubernetes lifecycle hooks.
+
+    Reports further hooks, and a hook's own user, privileges, directory or environment, as dropped.
+    """
     lifecycle: Manifest = {}
     for key, field in (("post_start", "postStart"), ("pre_stop", "preStop")):
         hooks = getattr(service, key)

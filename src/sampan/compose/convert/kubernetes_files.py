@@ -27,12 +27,17 @@ class FileManifests:
 
     @property
     def manifests(self) -> list[Manifest]:
+        """Return the objects, sorted by kind and name."""
         return [self._objects[key] for key in sorted(self._objects)]
 
     def add_reference(
         self, kind: str, service: ComposeService, file_reference: FileReference
     ) -> tuple[str, str]:
-        """Add the object for a service's config or secret, and return its name and key."""
+        """Add the object for a service's config or secret, and return its name and key.
+
+        `kind` is "configs" or "secrets". If the content is external, unavailable or over 1 MiB,
+        only reports that the object must exist.
+        """
         file_object = getattr(self._scope.project, kind).get(file_reference.source) or FileObject()
         key = make_file_key(file_reference.source)
         if file_object.external:
@@ -85,7 +90,10 @@ class FileManifests:
         return name, key
 
     def add_env_file(self, service: ComposeService, values: Mapping[str, str]) -> list[Manifest]:
-        """Add a ConfigMap for the variables of env files, and return the `envFrom` for it."""
+        """Add a ConfigMap for the variables of env files, and return the `envFrom` for it.
+
+        Reports and omits invalid names. Without valid variables, adds nothing and returns [].
+        """
         valid = {name: text.encode() for name, text in values.items() if is_file_key(name)}
         for name in values.keys() - valid.keys():
             self._scope.report.add_dropped(
@@ -98,7 +106,7 @@ class FileManifests:
         return [{"configMapRef": {"name": name}}]
 
     def _add(self, kind: str, name: str, values: Mapping[str, bytes]) -> None:
-        """Add a ConfigMap or Secret, as `kind` says, that holds the values."""
+        """Add or replace a ConfigMap or Opaque Secret; values that aren't UTF-8 are base64."""
         text: dict[str, str] = {}
         binary: dict[str, str] = {}
         for key, content in sorted(values.items()):

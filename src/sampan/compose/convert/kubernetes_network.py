@@ -23,7 +23,7 @@ def list_host_ports(service: ComposeService) -> dict[tuple[int, str], ServicePor
 
 
 def list_container_ports(service: ComposeService) -> list[tuple[int, str]]:
-    """Return each published or exposed port of the service once, with its protocol."""
+    """Return each port's target and upper-case protocol once, including `expose` ranges."""
     ports = dict.fromkeys(_get_port_key(port) for port in service.ports)
     for text in service.expose:
         numbers, _, protocol = text.partition("/")
@@ -45,7 +45,10 @@ def make_port_name(port: int, protocol: str) -> str:
 
 
 def make_services(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
-    """Return the Services for a service's name, its aliases and its published ports."""
+    """Return the Services for a service's name, its aliases and its published ports.
+
+    Returns [] for `network_mode: none`, and for a job without ports. Reports a changed name.
+    """
     if service.network_mode == "none":
         return []
     ports = list_container_ports(service)
@@ -99,7 +102,10 @@ def _make_service(
 
 
 def _claim_aliases(scope: KubernetesScope, service: ComposeService) -> list[str]:
-    """Return the service's aliases that are free DNS labels, mark them taken, report the rest."""
+    """Return the service's aliases that are free DNS labels, mark them taken, report the rest.
+
+    `container_name` counts as an alias, and the service's own name is skipped.
+    """
     requested = [
         alias for network in service.networks.values() if network for alias in network.aliases
     ]
@@ -120,7 +126,10 @@ def _claim_aliases(scope: KubernetesScope, service: ComposeService) -> list[str]
 
 
 def _list_published_ports(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
-    """Convert a service's ports to Service ports, without host-mode and loopback ones."""
+    """Convert a service's ports to Service ports, without host-mode and loopback ones.
+
+    Reports loopback ports and specific host IPs as dropped. Of duplicates, the first wins.
+    """
     ports: dict[tuple[int, str], Manifest] = {}
     for port in service.ports:
         if port.mode == "host":
@@ -143,6 +152,11 @@ def _list_published_ports(scope: KubernetesScope, service: ComposeService) -> li
 
 
 def _convert_port(scope: KubernetesScope, service: ComposeService, port: ServicePort) -> Manifest:
+    """Return a Service port: the first published port, or else the target; report changes.
+
+    A NodePort Service pins `nodePort` only within 30000-32767. An `app_protocol` without a slash is
+    retained.
+    """
     target, protocol = _get_port_key(port)
     first = int(port.published.partition("-")[0] or target)
     key = f"ports.{target}.published"

@@ -18,6 +18,11 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def convert_placement(scope: KubernetesScope, service: ComposeService) -> Manifest:
+    """Return the pod's non-empty `nodeSelector`, `affinity` and `topologySpreadConstraints`.
+
+    The platform and `==` constraints become selectors, and `!=` a required node affinity.
+    Constraints without an equivalent are reported as dropped.
+    """
     node_selector: dict[str, str] = {}
     system, _, rest = service.platform.partition("/")
     if rest:
@@ -58,7 +63,10 @@ def _convert_label(text: str) -> str:
 
 
 def _convert_spread(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
-    """Convert placement preferences to Kubernetes topology spread constraints."""
+    """Convert placement preferences to soft (ScheduleAnyway) topology spread constraints.
+
+    Reports a preference without an equivalent label, and `max_replicas_per_node`, as dropped.
+    """
     if service.deploy is None:
         return []
     constraints = []

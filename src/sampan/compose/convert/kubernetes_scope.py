@@ -31,11 +31,13 @@ class KubernetesScope:
         return self.source.project
 
     def make_selector(self, service: ComposeService) -> dict[str, str]:
+        """Return the `name` and `part-of` labels that select the service's pods."""
         return {
             NAME_LABEL: self.services.allocate(service.name),
             PART_OF_LABEL: make_dns_label(self.project.name),
         }
 
     def make_metadata(self, name: str, service: ComposeService | None = None) -> Manifest:
+        """Return `name` and `labels`: the service's selector, or else only `part-of`."""
         part_of = {PART_OF_LABEL: make_dns_label(self.project.name)}
         return {"name": name, "labels": self.make_selector(service) if service else part_of}

@@ -51,7 +51,10 @@ def _convert_user(service: ComposeService, report: ConversionReport) -> Manifest
 
 
 def _choose_fs_group(service: ComposeService) -> int | None:
-    """Return the group through which a non-root user may write to new volumes, or None."""
+    """Return the group through which a non-root user may write to new volumes, or None.
+
+    It is the numeric group, or else the uid. None without a volume mount or a nonzero numeric user.
+    """
     user, _, group = service.user.partition(":")
     if int(user if user.isdecimal() else 0) == 0 or not any(
         mount.type == "volume" for mount in service.volumes
@@ -61,7 +64,11 @@ def _choose_fs_group(service: ComposeService) -> int | None:
 
 
 def _convert_options(service: ComposeService, report: ConversionReport) -> Manifest:
-    """Convert `security_opt` to members of a Kubernetes security context."""
+    """Convert `security_opt` to members of a Kubernetes security context.
+
+    Supports no-new-privileges (omitted if privileged), unconfined seccomp, AppArmor profiles and
+    SELinux labels. Reports other options as dropped.
+    """
     security_context: Manifest = {}
     for text in service.security_opt:
         name, _, value = text.replace("=", ":", 1).partition(":")
@@ -91,7 +98,11 @@ def _convert_options(service: ComposeService, report: ConversionReport) -> Manif
 
 
 def convert_pod_security(service: ComposeService, report: ConversionReport) -> Manifest:
-    """Return the pod's host namespaces and its security context."""
+    """Return the pod's `hostIPC`, `hostPID` and `securityContext`, where they apply.
+
+    The context has `fsGroup`, numeric `supplementalGroups` and `sysctls`. Reports sysctls, group
+    names, and unsupported IPC, PID and user namespaces.
+    """
     groups = [int(group) for group in service.group_add if group.isdecimal()]
     for group in service.group_add:
         if not group.isdecimal():

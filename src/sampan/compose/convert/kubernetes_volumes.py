@@ -41,6 +41,7 @@ class PodVolumes:
     def __init__(
         self, scope: KubernetesScope, files: FileManifests, service: ComposeService
     ) -> None:
+        """Convert the service's volumes, tmpfs mounts, `shm_size`, configs and secrets."""
         self._scope = scope
         self._files = files
         self._service = service
@@ -69,7 +70,10 @@ class PodVolumes:
         self._scope.report.add_changed(self._service.name, key, reason)
 
     def _add(self, name_hint: str, volume: Manifest, path: str, **mount: object) -> None:
-        """Add a volume, named after `name_hint`, and its mount; report an unusable path."""
+        """Add a volume, named after `name_hint`, and its mount with the options in `mount`.
+
+        Instead reports a path that is already mounted, is relative or contains a colon.
+        """
         if any(existing["mountPath"] == path for existing in self.mounts):
             self._report_dropped(f"volumes.{path}", "mounted twice at the same path")
             return
@@ -81,6 +85,7 @@ class PodVolumes:
         self.mounts.append(drop_empty({"name": name, "mountPath": path, **mount}))
 
     def _add_mount(self, mount: VolumeMount) -> None:
+        """Add a claim, emptyDir, bind or image volume for the mount; report other types."""
         key = f"volumes.{mount.target}"
         match mount.type:
             case "volume" if mount.source:
@@ -123,7 +128,10 @@ class PodVolumes:
         )
 
     def _add_bind(self, mount: VolumeMount) -> None:
-        """Add a bind mount: a small project file as a ConfigMap, else as a hostPath."""
+        """Add a bind mount: a project file of up to 1 MiB as a ConfigMap, else as a hostPath.
+
+        Reports the change, and a hostPath's SELinux label or unsupported propagation as dropped.
+        """
         key = f"volumes.{mount.target}"
         directory = f"{self._scope.project.working_dir}/"
         content = (
@@ -155,6 +163,7 @@ class PodVolumes:
         )
 
     def _add_tmpfs(self, text: str) -> None:
+        """Mount `PATH[:OPTIONS]` in memory; report all options but an absolute size as dropped."""
         path, options = parse_tmpfs(text)
         size = 0
         try:
@@ -173,7 +182,7 @@ class PodVolumes:
         )
 
     def _add_file(self, kind: str, file_reference: FileReference) -> None:
-        """Mount one of the service's configs or secrets as a read-only file."""
+        """Mount a config or secret as a read-only file; report its uid or gid as dropped."""
         name, file_key = self._files.add_reference(kind, self._service, file_reference)
         path = get_mount_path(kind, file_reference)
         if file_reference.uid or file_reference.gid:
@@ -207,7 +216,7 @@ def has_exclusive_claim(scope: KubernetesScope, service: ComposeService) -> bool
 
 
 def make_claims(scope: KubernetesScope) -> list[Manifest]:
-    """Build a PersistentVolumeClaim for each volume that isn't external."""
+    """Build a PersistentVolumeClaim for each volume; report that external ones must exist."""
     claims = []
     for key, volume in scope.project.volumes.items():
         name = scope.claims.allocate(key)
@@ -221,6 +230,10 @@ def make_claims(scope: KubernetesScope) -> list[Manifest]:
 
 
 def _make_claim(scope: KubernetesScope, key: str, volume: ComposeVolume, name: str) -> Manifest:
+    """Build a 1Gi claim, ReadWriteMany if several pods mount it; labels become annotations.
+
+    Reports the size, that access mode, and a dropped driver or driver options.
+    """
     key_path = f"volumes.{key}"
     if volume.driver not in {"", "local"}:
         scope.report.add_dropped(

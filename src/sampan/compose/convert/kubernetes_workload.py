@@ -54,7 +54,10 @@ def make_workload(
 
 
 def _choose_kind(scope: KubernetesScope, service: ComposeService) -> str:
-    """Choose "Job", "DaemonSet" or "Deployment" for a service."""
+    """Choose "Job", "DaemonSet" or "Deployment" for a service.
+
+    Reports `global-job`, and a long-running service's conditional restart policy, as dropped.
+    """
     if is_job(scope.project, service):
         if service.deploy and service.deploy.mode == "global-job":
             scope.report.add_dropped(service.name, "deploy.mode", "a Job doesn't run on every node")
@@ -74,7 +77,11 @@ def _get_deploy_labels(service: ComposeService) -> dict[str, str]:
 def _split_labels(
     report: ConversionReport, service: ComposeService, key: str, compose_labels: dict[str, str]
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Split Compose labels into valid labels and annotations; report invalid keys."""
+    """Split Compose labels into valid labels and annotations.
+
+    An invalid value makes an annotation, and an invalid key is dropped; both are reported under
+    `key`.
+    """
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
     for name, text in compose_labels.items():
@@ -93,6 +100,10 @@ def _split_labels(
 
 
 def _make_job_spec(scope: KubernetesScope, service: ComposeService) -> Manifest:
+    """Return a Job's `backoffLimit`: 0 without restarts, else the attempts or 6.
+
+    Unless there is one replica, `completions` and `parallelism` are the replica count.
+    """
     policy = read_restart(service)
     attempts = policy.attempts if policy.attempts is not None else _DEFAULT_BACKOFF_LIMIT
     count = service.replicas
@@ -103,7 +114,11 @@ def _make_job_spec(scope: KubernetesScope, service: ComposeService) -> Manifest:
 
 
 def _make_controller_spec(scope: KubernetesScope, service: ComposeService, kind: str) -> Manifest:
-    """Return the replicas, selector and update strategy of a Deployment or DaemonSet."""
+    """Return the replicas, selector and update strategy of a Deployment or DaemonSet.
+
+    The update delay becomes `minReadySeconds`. A Deployment with an exclusive claim uses Recreate.
+    Reports dropped update, rollback and restart settings.
+    """
     spec: Manifest = {} if kind == "DaemonSet" else {"replicas": service.replicas}
     spec["selector"] = {"matchLabels": scope.make_selector(service)}
     update = service.deploy.update_config if service.deploy else None
@@ -128,7 +143,10 @@ def _make_controller_spec(scope: KubernetesScope, service: ComposeService, kind:
 
 
 def _convert_rolling_update(update: UpdateConfig) -> Manifest:
-    """Return maxSurge and maxUnavailable: one pod by default, all for parallelism 0."""
+    """Return maxSurge and maxUnavailable: one pod by default, all for parallelism 0.
+
+    The count goes to maxSurge for start-first, and otherwise to maxUnavailable; the other is 0.
+    """
     parallel = 1 if update.parallelism is None else update.parallelism
     count: int | str = parallel or "100%"
     if update.order == "start-first":
@@ -182,6 +200,11 @@ def _make_template(
 def _make_pod(
     scope: KubernetesScope, files: FileManifests, service: ComposeService, kind: str
 ) -> Manifest:
+    """Build the pod spec: the service's container, init containers, volumes and pod settings.
+
+    Disables service links. A Job's pod restarts `OnFailure` if a policy other than "no" is stated,
+    and otherwise `Never`.
+    """
     volumes = PodVolumes(scope, files, service)
     name = scope.services.allocate(service.name)
     grace = service.stop_grace_period
@@ -212,7 +235,10 @@ def _convert_runtime(report: ConversionReport, service: ComposeService) -> str:
 
 
 def _convert_dns(report: ConversionReport, service: ComposeService) -> Manifest:
-    """Return the pod's host name, host aliases and DNS settings."""
+    """Return the pod's `hostname`, `hostAliases` and `dnsConfig`, which may be empty.
+
+    Reports and omits a hostname that is not a DNS label, and `host-gateway` hosts.
+    """
     hostname = service.hostname
     if hostname and make_dns_label(hostname) != hostname:
         report.add_dropped(service.name, "hostname", "not a DNS label")

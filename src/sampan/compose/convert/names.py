@@ -16,7 +16,10 @@ _VARIABLE = re.compile(r"^[-._a-zA-Z][-._a-zA-Z0-9]*$")
 
 
 def make_dns_label(text: str) -> str:
-    """Return `text` as a DNS label, unchanged if it is one and short enough."""
+    """Return `text` as a lower-case DNS label of at most 52 characters.
+
+    Runs of other characters become a hyphen, and `x-` is prepended unless it starts with a letter.
+    """
     label = _INVALID_DNS_CHARS.sub("-", text.lower()).strip("-")
     if not label[:1].isalpha():
         label = f"x-{label}".rstrip("-")
@@ -30,7 +33,10 @@ class UniqueLabels:
         self._labels_by_key: dict[str, str] = {}
 
     def allocate(self, text: str, key: str = "") -> str:
-        """Return the label of `key` (default: `text`), deriving it from `text` on first use."""
+        """Return the label of `key` (default: `text`), deriving it from `text` on first use.
+
+        A label that another key has gets the suffix -2, -3 and so on.
+        """
         key = key or text
         if key not in self._labels_by_key:
             base = make_dns_label(text)
@@ -65,7 +71,7 @@ def is_variable_name(text: str) -> bool:
 
 
 def make_file_key(text: str) -> str:
-    """Return a valid ConfigMap key for the file called `text`."""
+    """Return a valid ConfigMap key from the last 200 sanitized characters, or else "file"."""
     name = re.sub(r"[^-._a-zA-Z0-9]+", "-", text)[-200:].strip(".")
     return name or "file"
 

@@ -7,7 +7,7 @@ _SUFFIXES = ((1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "Ki"))
 
 
 def format_memory(size_bytes: int) -> str:
-    """Format a size as a Kubernetes quantity, such as "64Mi"."""
+    """Format a size in the largest of Gi, Mi and Ki that divides it ("64Mi"), or else bytes."""
     for step, suffix in _SUFFIXES:
         if size_bytes % step == 0:
             return f"{size_bytes // step}{suffix}"

@@ -55,6 +55,7 @@ class ConversionReport:
         self._add(ReportEntry(service, key, CHANGED, reason))
 
     def _add(self, entry: ReportEntry) -> None:
+        """Record the entry, unless one with the same service, key and reason exists."""
         self._entries.setdefault((entry.service, entry.key, entry.reason), entry)
 
     @property
@@ -63,10 +64,14 @@ class ConversionReport:
 
     @property
     def is_lossy(self) -> bool:
+        """Return whether any setting was dropped."""
         return any(entry.kind == DROPPED for entry in self._entries.values())
 
     def format_lines(self) -> list[str]:
-        """Return one line for each entry, with unprintable characters replaced."""
+        """Return "KIND: SERVICE: KEY: REASON" for each entry, with "(project)" for no service.
+
+        Unprintable characters become spaces.
+        """
         texts = (
             f"{entry.kind}: {entry.service or '(project)'}: {entry.key}: {entry.reason}"
             for entry in self.entries
@@ -87,7 +92,7 @@ class ConversionReport:
         reasons: Mapping[str, str],
         default_reason: str,
     ) -> None:
-        """Report as dropped every key that the service sets and that isn't in `handled`."""
+        """Report as dropped each key the service sets, except `handled` and NON_RUNTIME_KEYS."""
         ignored = NON_RUNTIME_KEYS | set(handled)
         for key, default in list_field_defaults(ComposeService):
             if key not in ignored and getattr(service, key) != default:

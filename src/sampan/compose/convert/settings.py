@@ -43,7 +43,11 @@ class ResolvedRestartPolicy(LightRecord, frozen=True, kw_only=True):
 
 
 def read_limits(service: ComposeService, report: ConversionReport) -> ServiceLimits:
-    """Collect a service's CPU, memory and GPU amounts; `deploy.resources` wins."""
+    """Collect a service's CPU, memory and GPU amounts; `deploy.resources` wins.
+
+    The CPU limit falls back to `cpu_quota` / `cpu_period`. Reports process limits, generic
+    resources and unsupported device requests.
+    """
     deploy_resources = service.deploy.resources if service.deploy else DeployResources()
     limits = deploy_resources.limits or ComposeResourceAmounts()
     reservations = deploy_resources.reservations or ComposeResourceAmounts()
@@ -66,6 +70,10 @@ def read_limits(service: ComposeService, report: ConversionReport) -> ServiceLim
 
 
 def _count_gpus(service: str, key: str, request: RequestedDevices, report: ConversionReport) -> int:
+    """Return the number of GPUs that a device request asks for, reporting each approximation.
+
+    Device IDs are only counted, "all" becomes 1, and a request without the gpu capability is 0.
+    """
     if key != "gpus" and "gpu" not in request.capabilities:
         report.add_dropped(
             service, key, f"unsupported device type {', '.join(request.capabilities)}"
@@ -95,7 +103,11 @@ def read_restart(service: ComposeService) -> ResolvedRestartPolicy:
 
 
 def is_job(project: Project, service: ComposeService) -> bool:
-    """Return whether the service runs to completion instead of running continuously."""
+    """Return whether the service runs to completion instead of running continuously.
+
+    That is, it has a job mode, another service awaits its completion, or it states restart "no" and
+    has no ports.
+    """
     if service.deploy and service.deploy.mode.endswith("-job"):
         return True
     is_awaited = any(
@@ -109,7 +121,10 @@ def is_job(project: Project, service: ComposeService) -> bool:
 
 
 def find_health_check(service: ComposeService, report: ConversionReport) -> Healthcheck | None:
-    """Return the service's health check if the file has its command, else None."""
+    """Return the service's health check if it is enabled and has a command, else None.
+
+    Reports a health check without a test, which relies on the image, as dropped.
+    """
     check = service.healthcheck
     if check is None or check.disable or check.test[:1] == ("NONE",):
         return None
@@ -126,7 +141,7 @@ def find_health_check(service: ComposeService, report: ConversionReport) -> Heal
 def report_mount_settings(
     service: ComposeService, mount: VolumeMount, report: ConversionReport
 ) -> None:
-    """Report the options of a mount that no other orchestrator has."""
+    """Report a mount's volume labels, tmpfs mode and bind recursion as dropped."""
     key = f"volumes.{mount.target}"
     report.add_dropped_fields(
         service.name, f"{key}.volume", mount.volume, {"labels": "label the volume"}

@@ -1,6 +1,6 @@
 """Loads a project to convert, keeping the variables of its env files separate.
 
-Only this module of the package reads files; the others use `ConversionSource.read_regular_file`.
+Only this module of the package reads files; the others use `ConversionSource.read`.
 """
 
 from pathlib import Path
@@ -13,7 +13,10 @@ from sampan.lib.records import replace
 
 
 def load_source(options: LoadOptions) -> ConversionSource:
-    """Load a project, keeping its env files' variables apart. Raises what `load_project` does."""
+    """Load a project, keeping its env files' variables apart; warn that jobs are left out.
+
+    Raises what `load_project` does, and BadKey for a duplicate `container_name`.
+    """
     warnings: list[str] = []
     options = replace(options, resolve_environment=False, discard_label_files=True)
     project = load_project(options)

@@ -36,7 +36,7 @@ class LongSyntaxExpander:
 
 
 def _make_wrap_step(key: str) -> ExpansionStep:
-    """Return a step that turns a text into the mapping `{key: text}`."""
+    """Return a step that turns a text into `{key: text}`, and expands within other values."""
 
     def step(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
         return {key: value} if isinstance(value, str) else expander.expand(value, path)
@@ -60,7 +60,10 @@ def _expand_keys(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any
 
 
 def _expand_key_values(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert a list of `key=value` strings to a mapping."""
+    """Convert a list of `key=value` strings to a mapping.
+
+    An entry without "=" raises BadKey, or leaves the list unchanged if the expander is lenient.
+    """
     if not isinstance(value, list):
         return value
     mapping = {}
@@ -75,7 +78,10 @@ def _expand_key_values(value: Any, path: KeyPath, expander: LongSyntaxExpander) 
 
 
 def _expand_depends_on(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert `depends_on` to its long form, with default `condition` and `required`."""
+    """Convert `depends_on` to its long form; the default is `service_started` and required.
+
+    Raises BadKey for an entry that is not a mapping.
+    """
     if isinstance(value, list):
         value = {name: {} for name in value}
     for name, dependency in (value or {}).items():
@@ -102,7 +108,10 @@ def _expand_gpus(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any
 
 
 def _expand_volume(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert a volume mount's short syntax to the long one."""
+    """Convert a volume mount's short syntax to the long one, with a normalized target.
+
+    Invalid text raises BadKey, or is left unchanged if the expander is lenient.
+    """
     if not isinstance(value, str):
         return value
     try:
@@ -116,7 +125,10 @@ def _expand_volume(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> A
 
 
 def _expand_device(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert a device's `source[:target[:permissions]]` to a mapping."""
+    """Convert a device's `source[:target[:permissions]]` to a mapping; the default is "rwm".
+
+    The target defaults to the source. More parts raise BadKey, or give empty paths if lenient.
+    """
     if not isinstance(value, str):
         return value
     parts = value.split(":")
@@ -130,7 +142,11 @@ def _expand_device(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> A
 
 
 def _expand_ports(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert ports to the long syntax, with one entry for each port of a range."""
+    """Convert ports to the long syntax, with one entry for each port of a range.
+
+    An invalid entry raises BadKey, or leaves the list unchanged if lenient. Also raises BadKey once
+    the expander has counted more than MAX_PORTS.
+    """
     expanded: list[Any] = []
     for index, entry in enumerate(value or ()):
         if isinstance(entry, dict):
@@ -151,7 +167,10 @@ def _expand_ports(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> An
 
 
 def _expand_ssh(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert a list of `id=path` ssh entries to a mapping; only "default" may be bare."""
+    """Convert a list of `id=path` ssh entries to a mapping; a bare "default" maps to None.
+
+    Raises BadKey for any other entry without a path.
+    """
     if not isinstance(value, list):
         return value
     ssh_keys: dict[str, Any] = {}
@@ -164,7 +183,10 @@ def _expand_ssh(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
 
 
 def _expand_external(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Turn the old `external: {name: x}` into `external: true` with `name: x`."""
+    """Turn the old `external: {name: x}` into `external: true` with `name: x`, in place.
+
+    Adds a deprecation warning. Raises BadKey if the two names differ.
+    """
     if not isinstance(value, dict):
         return value
     expander.expand(value, path)
@@ -223,7 +245,10 @@ def drop_empty_dns(tree: dict[str, Any]) -> None:
 
 
 def set_defaults(tree: Any) -> None:
-    """Add, in place, the defaults that Docker Compose writes."""
+    """Add, in place, the defaults that Docker Compose writes.
+
+    These are the build context, secret targets, port protocol and mode, and device counts.
+    """
     for list_defaults, parent, key, _ in _DEFAULTS.walk(tree):
         value = parent[key]
         for name, default in list_defaults(value).items() if isinstance(value, dict) else ():
@@ -231,6 +256,7 @@ def set_defaults(tree: Any) -> None:
 
 
 def _get_default_count(request: dict[str, Any]) -> dict[str, str]:
+    """Return `{"count": "all"}` for a device request without `device_ids`, else {}."""
     return {} if "device_ids" in request else {"count": "all"}
 
 

@@ -65,6 +65,11 @@ def _list_errors(project: Project, service: ComposeService) -> Iterator[tuple[st
 
 
 def _list_build_errors(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
+    """Yield (key, message) for each error in the service's `build`.
+
+    Checks for two Dockerfiles, additional contexts that name unknown or unbuildable services, a
+    platform missing from `platforms`, and undefined secrets.
+    """
     build = service.build
     if build is None:
         return
@@ -89,6 +94,10 @@ def _list_build_errors(project: Project, service: ComposeService) -> Iterator[tu
 
 
 def _list_reference_errors(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
+    """Yield (key, message) for each undefined service, network, volume, config, model, secret.
+
+    A disabled dependency is an error only if it is required.
+    """
     name = service.name
     for other, dependency in service.depends_on.items():
         if other in project.services:
@@ -119,6 +128,7 @@ def _list_reference_errors(project: Project, service: ComposeService) -> Iterato
 
 
 def _list_job_errors(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
+    """Yield (key, message) if a service depends on a job, or a job has both triggers or none."""
     triggers = service.triggers
     services = project.get_all_services()
     if triggers is None:

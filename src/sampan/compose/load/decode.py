@@ -36,7 +36,11 @@ _Decoder = Callable[[Any, KeyPath], Any]
 def decode(
     kind: type[ModelRecord], value: Mapping[str, Any], path: KeyPath, **extra_fields: Any
 ) -> Any:
-    """Decode a mapping as a `kind` record; `x-` keys become its extensions. Raises BadKey."""
+    """Decode a mapping as a `kind` record; `x-` keys become its extensions.
+
+    Null values keep their defaults, and a service's `extends` is ignored. `extra_fields` are passed
+    to the record undecoded. Raises BadKey for an unknown key or an invalid value.
+    """
     values: dict[str, Any] = dict(extra_fields)
     extensions = {}
     hints = _get_field_types(kind)  # type: ignore[arg-type]  # mypy: the instances' __hash__
@@ -72,7 +76,11 @@ def _get_field_types(kind: type[ModelRecord]) -> dict[str, Any]:
 
 
 def _decode_value(kind: Any, value: Any, path: KeyPath) -> Any:
-    """Convert a value to the field type `kind`."""
+    """Convert a value to the field type `kind`; null stays None.
+
+    A single item is accepted for a tuple, and a number for a ulimit. A StartHook keeps all its keys
+    in `written`. Raises TypeError, ValueError or InvalidArgument.
+    """
     if kind is str or kind is int:  # fast path: a port range has thousands of these
         return None if value is None else _decode_scalar(kind, value)
     origin = get_origin(kind)
@@ -112,7 +120,11 @@ def _decode_item(kind: Any, value: Any, path: KeyPath) -> Any:
 
 
 def _decode_mapping(kind: Any, value: Any, path: KeyPath) -> dict[str, Any]:
-    """Read a mapping, or a list of KEY=VALUE, whose values have the type `kind`."""
+    """Read a mapping whose values have the type `kind`; strings may be a list of KEY=VALUE.
+
+    A null value stays None if `kind` is optional; otherwise it becomes "" for strings, and is
+    dropped for other types. Raises TypeError if `value` is not a mapping.
+    """
     optional = get_origin(kind) in {Union, types.UnionType}
     has_string_values = kind is str or (optional and str in get_args(kind))
     if isinstance(value, list) and has_string_values:
@@ -131,7 +143,10 @@ def _decode_mapping(kind: Any, value: Any, path: KeyPath) -> dict[str, Any]:
 
 
 def _decode_pair(entry: Any, path: KeyPath, *, optional: bool) -> tuple[str, str | None]:
-    """Split `NAME=value`; a bare name gets None if `optional`, else ""."""
+    """Split `NAME=value`; a bare name gets None if `optional`, else "".
+
+    With `optional`, raises BadKey for a name that ends with whitespace.
+    """
     name, separator, value = format_scalar(entry).partition("=")
     if optional and name[-1:].isspace():
         raise BadKey(
@@ -141,6 +156,11 @@ def _decode_pair(entry: Any, path: KeyPath, *, optional: bool) -> tuple[str, str
 
 
 def _decode_scalar(kind: Any, value: Any) -> Any:
+    """Convert a scalar to `kind`, parsing text for numbers, booleans, sizes and durations.
+
+    An integer is accepted as text, but a boolean or float is not. Raises TypeError, ValueError or
+    InvalidArgument.
+    """
     if kind is Any:
         return value
     if kind in {Bytes, Duration, FileMode, Float32}:
@@ -166,17 +186,23 @@ def _decode_int(value: Any) -> int:
 
 
 def _decode_command(value: Any, path: KeyPath) -> tuple[str, ...] | None:
+    """Return a list's items as strings, or split a string into words; null stays None."""
     if isinstance(value, list):
         return tuple(format_scalar(arg) for arg in value)
     return None if value is None else split(value)
 
 
 def _decode_health_test(value: Any, path: KeyPath) -> tuple[str, ...]:
+    """Return a list as a tuple, and a string as ("CMD-SHELL", string)."""
     return tuple(value) if isinstance(value, list) else ("CMD-SHELL", value)
 
 
 def _decode_hosts(value: Any, path: KeyPath) -> dict[str, tuple[str, ...]]:
-    """Decode `extra_hosts`, a list or a mapping, to addresses by host name."""
+    """Decode `extra_hosts`, a list or a mapping, to addresses by host name, without brackets.
+
+    A list entry is `NAME=IP[,IP]` or `NAME:IP[,IP]`; repeated names accumulate. Raises BadKey for a
+    missing IP or an invalid name.
+    """
     hosts: dict[str, tuple[str, ...]] = {}
     if isinstance(value, dict):
         for name, item in value.items():
@@ -209,7 +235,7 @@ def _decode_ssh(value: Any, path: KeyPath) -> tuple[SshKey, ...]:
 
 
 def _decode_device_count(value: Any, path: KeyPath) -> int:
-    """Decode a device count; "all" gives -1."""
+    """Decode a device count; "all", in any case, gives -1. Raises BadKey for other text."""
     if isinstance(value, str):
         if value.lower() == "all":
             return -1
@@ -220,7 +246,10 @@ def _decode_device_count(value: Any, path: KeyPath) -> int:
 
 
 def _decode_umask(value: Any, path: KeyPath) -> int | None:
-    """Decode a umask; text is octal if it begins with `0` or `0o`, like a number in YAML."""
+    """Decode a umask; text is octal if it begins with `0` or `0o`, like a number in YAML.
+
+    Raises BadKey if it is outside 0 to 0777.
+    """
     if value is None:
         return None
     mask = int(value, 8 if value.startswith("0") else 10) if isinstance(value, str) else int(value)

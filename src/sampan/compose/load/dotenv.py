@@ -48,10 +48,11 @@ def parse_env_file(
     file_format: str = "",
     on_unset: MessageCallback | None = None,
 ) -> None:
-    """Add an env file's variables to `values`. Raises InvalidArgument.
+    """Add an env file's variables to `values`.
 
-    Later lines see earlier ones, and `lookup` wins over them. `on_unset` is called with each
-    unknown variable.
+    `file_format` is "", ".env" or "raw". Later lines see earlier ones, and `lookup` wins over them.
+    `on_unset` is called with each unknown variable. Raises InvalidArgument for another format or
+    invalid content.
     """
     if file_format not in {"", ".env", "raw"}:
         raise InvalidArgument(f'unsupported env_file format "{file_format}"')
@@ -66,7 +67,11 @@ def parse_env_file(
 
 
 def _parse_raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
-    """Add an env file's literal `NAME=value` lines to `values`; look bare names up."""
+    """Add an env file's literal `NAME=value` lines to `values`; look bare names up.
+
+    Skips blank lines, comments and unset bare names. Raises BadLine for an empty name or a name
+    with whitespace.
+    """
     for number, line in enumerate(text.splitlines(), 1):
         stripped = line.lstrip()
         if not stripped or stripped.startswith("#"):
@@ -118,7 +123,10 @@ class _Parser:
         return match[0] if match else ""
 
     def _read_name(self) -> tuple[str, bool]:
-        """Read a variable's name; return it, and whether it stands alone, without a value."""
+        """Consume a variable's name and its separator; return the name, and whether it is bare.
+
+        Raises BadLine if the name contains a space or an invalid character.
+        """
         start = self._position
         name = self._consume(_NAME).rstrip()
         separator = self._text[self._position : self._position + 1]
@@ -133,7 +141,10 @@ class _Parser:
         return name, separator in {"", "\n"}
 
     def _read_value(self) -> str:
-        """Consume a `.env` value, quoted or not, and return it with variables expanded."""
+        """Consume a `.env` value and return it, with variables expanded unless single-quoted.
+
+        Raises BadLine for an unterminated quote, and the errors of `substitute`.
+        """
         self._consume(_SPACES)
         quote = self._text[self._position : self._position + 1]
         if quote not in _QUOTED:
@@ -151,6 +162,10 @@ class _Parser:
 
 
 def _unescape(match: re.Match[str]) -> str:
+    """Return a backslash escape's character; an escaped `$` becomes `$$`, for `substitute`.
+
+    An octal escape needs three digits after its 0. Other escapes are unchanged.
+    """
     escape = match[0][1:]
     if escape.startswith("0"):
         digits = escape[1:]

@@ -38,7 +38,11 @@ def read_env_files(files: Sequence[str], environment: Mapping[str, str]) -> dict
 def resolve_environment(
     service: ComposeService, environment: Mapping[str, str], warn: MessageCallback
 ) -> ComposeService:
-    """Return the service with its env files merged into `environment`. Raises BadKey."""
+    """Return the service with its env files merged into `environment`, and `env_file` cleared.
+
+    The service's own entries win; those without a value come from the `environment` argument, or
+    stay None. Raises BadKey for a missing required file, and InvalidArgument for an invalid one.
+    """
     explicit = {
         name: environment.get(name) if value is None else value
         for name, value in service.environment.items()
@@ -57,7 +61,10 @@ def resolve_environment(
 def list_interpreted_variables(
     service: ComposeService, environment: Mapping[str, str]
 ) -> list[str]:
-    """Return the variables that would differ if env files without a `format` were read raw."""
+    """Return the variables that would differ if env files without a `format` were read raw.
+
+    The names are sorted. Returns [] if a file is not valid in the raw format.
+    """
     files = tuple(replace(file, format=file.format or "raw") for file in service.env_file)
     try:
         raw = resolve_environment(replace(service, env_file=files), environment, lambda _: None)
@@ -132,6 +139,7 @@ def _format_missing(kind: str, path: str) -> str:
 
 
 def _read_text(path: Path) -> str:
+    """Read an env file, with all line ends as newlines. Raises InvalidArgument."""
     try:
         content = path.read_bytes()
     except OSError as error:

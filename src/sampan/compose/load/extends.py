@@ -47,7 +47,11 @@ def apply_resets(tree: Any, resets: tuple[KeyPath, ...]) -> None:
 def _extend_service(
     name: str, current: ServicesFile, load: ServicesFileLoader, chain: ExtendsChain
 ) -> Any:
-    """Merge the service over its base, recursively; store the result and return it."""
+    """Merge the service over its base, recursively; store the result and return it.
+
+    Returns None for a null service. Raises BadKey for an invalid `extends`, a missing file or base,
+    or a cycle.
+    """
     service = current.services.get(name)
     path = ("services", name)
     if service is None:
@@ -79,7 +83,7 @@ def _extend_service(
 
 
 def _parse_reference(value: Any, name: str) -> tuple[str, str | None]:
-    """Return the service and the file, if any, that service `name`'s `extends` names."""
+    """Return the service and the file, if any, that `extends` names. Raises BadKey."""
     if isinstance(value, str):
         return value, None
     if not isinstance(value, dict) or not isinstance(value.get("service"), str):

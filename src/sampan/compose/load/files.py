@@ -50,6 +50,7 @@ class ProjectFileOptions(LightRecord, frozen=True, kw_only=True):
 
     @property
     def base(self) -> Path:
+        """Return the working directory: the given one, or else the process's own."""
         return self.working_directory or Path(find_current_directory())
 
     def make_absolute(self, names: Sequence[str]) -> tuple[str, ...]:
@@ -68,7 +69,10 @@ class ProjectFileOptions(LightRecord, frozen=True, kw_only=True):
         return next((Path(file).parent for file in files if file != "-"), self.base)
 
     def find_env_files(self, variables: Mapping[str, str], files: Sequence[str]) -> tuple[str, ...]:
-        """Return the paths of the env files, or else of the directory's `.env` if it has one."""
+        """Return the absolute paths of the env files, or else of the directory's existing `.env`.
+
+        COMPOSE_DISABLE_ENV_FILE in `variables` turns off that default.
+        """
         paths = self.make_absolute(self.list_env_files())
         if not paths and not BOOLEANS.get(variables.get("COMPOSE_DISABLE_ENV_FILE", "")):
             default = self.choose_directory(self.make_absolute(files)) / ".env"
@@ -76,12 +80,17 @@ class ProjectFileOptions(LightRecord, frozen=True, kw_only=True):
         return paths
 
     def add_variables(self, variables: Mapping[str, str], files: Sequence[str]) -> dict[str, str]:
-        """Return `variables` plus what the env files add."""
+        """Return the env files' variables, overridden by `variables`."""
         return {**read_env_files(self.find_env_files(variables, files), variables), **variables}
 
 
 def find_project_files(options: ProjectFileOptions) -> ProjectFiles:
-    """Find a project's files and variables. Raises NotFound, Unsupported."""
+    """Find a project's files, directory and variables.
+
+    The files are those given, else those in COMPOSE_FILE, else the nearest default file with its
+    override. Env files are read before that choice, and again for the chosen directory. Raises
+    NotFound for a missing file, and Unsupported for a remote one.
+    """
     for file in options.files:
         reject_remote(file)
     paths = options.make_absolute(options.files)

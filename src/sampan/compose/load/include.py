@@ -35,7 +35,10 @@ def apply_include(
     chain: tuple[str, ...],
     load: LoadModel,
 ) -> None:
-    """Replace the tree's `include` by the included objects; `chain` lists the including files."""
+    """Replace the tree's `include` by the included objects; `chain` lists the including files.
+
+    Raises BadKey for an invalid entry, a cycle or a conflicting definition.
+    """
     entries = tree.pop("include", None)
     if entries is None:
         return
@@ -59,7 +62,11 @@ def _read_entry(
     chain: tuple[str, ...],
     key_path: tuple[str, ...],
 ) -> IncludeEntry:
-    """Resolve an `include` entry to files, directory and environment. Raises BadKey."""
+    """Resolve an `include` entry to files, directory and environment.
+
+    The directory defaults to the first file's, and the env file to its `.env`; `environment` wins
+    over env files. Raises BadKey for a cycle or a missing path or file, and Unsupported for a URL.
+    """
     long_form = {"path": entry} if isinstance(entry, str) else entry
     if not isinstance(long_form, dict) or not long_form.get("path"):
         raise BadKey(key_path, "missing property 'path'", separator=" ")

@@ -25,6 +25,7 @@ _FALSE_WORDS = {"n", "no", "off", "false"}
 
 
 def to_bool(text: str) -> bool:
+    """Parse y, yes, on, true or n, no, off, false, in any case. Raises ValueError."""
     if text.lower() in _TRUE_WORDS:
         return True
     if text.lower() in _FALSE_WORDS:
@@ -60,7 +61,10 @@ _CASTS: PathRules[Callable[[str], Any]] = PathRules(
 
 
 def interpolate(tree: Any, lookup: Lookup, warn: MessageCallback, path: KeyPath = ()) -> Any:
-    """Return a copy of `tree` with its variables replaced. Raises BadKey."""
+    """Return a copy of `tree` with its variables replaced, and strings cast by their keys.
+
+    Calls `warn` for unset variables and YAML 1.1 booleans. Raises BadKey.
+    """
     if isinstance(tree, dict):
         return {k: interpolate(v, lookup, warn, (*path, k)) for k, v in tree.items()}
     if isinstance(tree, list):
@@ -83,7 +87,10 @@ def interpolate(tree: Any, lookup: Lookup, warn: MessageCallback, path: KeyPath 
 
 
 def _cast(text: str, path: KeyPath, warn: MessageCallback) -> Any:
-    """Convert text to the number or boolean that the key at `path` holds, if any. Raises BadKey."""
+    """Convert text to the number or boolean that the key at `path` holds, if any.
+
+    Warns of YAML 1.1 booleans such as "yes". Raises BadKey.
+    """
     cast = _CASTS.find(path)
     if cast is None:
         return text

@@ -93,7 +93,8 @@ class LoadedTree(LightRecord, frozen=True):
 def load_project(options: LoadOptions) -> Project:
     """Load the project with the services of its active profiles; it holds its warnings.
 
-    Raises ComposeError for an invalid Compose file, and NotFound for a missing file.
+    Selecting a service also activates its profiles. Services with triggers go to `jobs`. Raises
+    ComposeError for an invalid Compose file, and NotFound for a missing file or service.
     """
     loaded = load_tree(options)
     try:
@@ -129,7 +130,11 @@ def load_project(options: LoadOptions) -> Project:
 def _list_source_files(
     project: Project, service: ComposeService, diagnostics: LoadDiagnostics
 ) -> tuple[str, ...]:
-    """Return the absolute paths of the files from which a service's containers are made."""
+    """Return the sorted absolute paths of the files from which a service's containers are made.
+
+    These are all loaded Compose and env files, and the service's label, env, secret and config
+    files.
+    """
     paths = {*diagnostics.files, *service.label_file}
     paths.update(file.path for file in service.env_file if Path(file.path).is_file())
     for declared, references in (
@@ -145,7 +150,11 @@ def _list_source_files(
 
 
 def load_tree(options: LoadOptions) -> LoadedTree:
-    """Load the files into one canonical tree, which may still contain variables."""
+    """Load the files into one canonical tree; without `interpolate`, it keeps its variables.
+
+    Raises ComposeError for an invalid or empty file, NotFound for a missing file, and
+    InvalidArgument for an empty or invalid project name.
+    """
     project_files = find_project_files(options)
     diagnostics = LoadDiagnostics()
     diagnostics.files.update(project_files.read_env_files)
@@ -179,7 +188,10 @@ def load_tree(options: LoadOptions) -> LoadedTree:
 
 
 def _choose_name(options: LoadOptions, project_files: ProjectFiles, loader: TreeLoader) -> str:
-    """Choose the project's name: from the option, environment, files or directory."""
+    """Choose the project's name: from the option, environment, last `name` key or directory.
+
+    The first two raise InvalidArgument if they are invalid; the others are normalized.
+    """
     explicit_name = options.project_name or project_files.environment.get(
         "COMPOSE_PROJECT_NAME", ""
     )
@@ -199,12 +211,18 @@ def _choose_name(options: LoadOptions, project_files: ProjectFiles, loader: Tree
 
 
 def _list_profiles(options: LoadOptions, environment: Mapping[str, str]) -> list[str]:
+    """Return the given profiles, or else those in COMPOSE_PROFILES."""
     if options.profiles:
         return list(options.profiles)
     return [profile.strip() for profile in environment.get("COMPOSE_PROFILES", "").split(",")]
 
 
 def _decode_project(loaded: LoadedTree) -> Project:
+    """Decode the tree into a project, in name order; jobs are still among its services.
+
+    Fills secrets and configs from their environment variables. Raises BadKey, also if a job has the
+    name of a service.
+    """
     tree = loaded.tree
     services: dict[str, ComposeService] = {}  # with the jobs, until the project is loaded
     for kind in ("services", "jobs"):
@@ -237,7 +255,10 @@ def _decode_project(loaded: LoadedTree) -> Project:
 
 
 def _fill_content(file_object: FileObject, loaded: LoadedTree, kind: str, key: str) -> FileObject:
-    """Fill a secret's or config's content from the environment variable it names."""
+    """Fill a secret's or config's content from the environment variable it names, if set.
+
+    An included project's own value takes precedence.
+    """
     if not file_object.environment:
         return file_object
     content = loaded.notes.contents.get(
@@ -247,7 +268,7 @@ def _fill_content(file_object: FileObject, loaded: LoadedTree, kind: str, key: s
 
 
 def _unify_replicas(project: Project) -> Project:
-    """Return the project with each service's `scale` copied to `deploy.replicas`."""
+    """Return the project with `scale` copied to `deploy.replicas`, where `deploy` exists."""
     services = {}
     for name, service in project.services.items():
         if service.scale is not None and service.deploy is not None:

@@ -26,6 +26,11 @@ def merge(base: dict[str, Any], override: dict[str, Any], path: KeyPath = ()) ->
 
 
 def _merge_value(base: Any, override: Any, path: KeyPath) -> Any:
+    """Merge two values by the rule for `path`, or else by their types.
+
+    By default a null override keeps the base, mappings merge in place, lists append and scalars
+    replace. Raises BadKey if a mapping or list is overridden by another type.
+    """
     merger = _CUSTOM_MERGERS.find(path)
     if merger is not None:
         return merger(base, override, path)
@@ -46,7 +51,11 @@ def _replace(base: Any, override: Any, path: KeyPath) -> Any:
 
 
 def _to_sequence(value: Any) -> list[Any]:
-    """Convert a value to a list; a mapping becomes sorted `key=value` strings."""
+    """Convert a value to a list; a mapping becomes sorted `key=value` strings.
+
+    A null member becomes a bare key, and a list member repeats its key. A string becomes one item,
+    and any other scalar [].
+    """
     if isinstance(value, dict):
         sequence = []
         for key, item in value.items():
@@ -62,6 +71,7 @@ def _to_sequence(value: Any) -> list[Any]:
 
 
 def _merge_sequences(base: Any, override: Any, path: KeyPath) -> Any:
+    """Convert both values with `_to_sequence` and concatenate them, keeping duplicates."""
     return _to_sequence(base) + _to_sequence(override)
 
 
@@ -85,11 +95,13 @@ def _merge_mappings(base: Any, override: Any, path: KeyPath) -> Any:
 
 
 def _merge_dependencies(base: Any, override: Any, path: KeyPath) -> Any:
+    """Merge two `depends_on` values; listed names are `service_started` and required."""
     default = {"condition": "service_started", "required": True}
     return merge(_to_mapping(base, default), _to_mapping(override, default), path)
 
 
 def _merge_build(base: Any, override: Any, path: KeyPath) -> Any:
+    """Merge two `build` values; a string stands for its `context`."""
     def to_long_form(value: Any) -> Any:
         return {"context": value} if isinstance(value, str) else value or {}
 
@@ -107,7 +119,10 @@ def _merge_logging(base: Any, override: Any, path: KeyPath) -> Any:
 
 
 def _merge_ipam(base: Any, override: Any, path: KeyPath) -> Any:
-    """Merge two lists of address pools by their subnets."""
+    """Merge two lists of address pools by their subnets.
+
+    Raises BadKey for other types. The result has only the subnets of `override`.
+    """
     if not isinstance(base, list) or not isinstance(override, list):
         raise BadKey(path, "unexpected type, expected a list")
     pools: list[dict[str, Any]] = []
@@ -162,7 +177,11 @@ _CUSTOM_MERGERS: PathRules[Merger] = PathRules(
 
 
 def drop_redefined(tree: Any, path: KeyPath = ()) -> Any:
-    """Deduplicate lists in place: the last definition takes the position of the first."""
+    """Deduplicate lists in place, and return the tree.
+
+    Raises BadKey for a malformed entry. The last definition takes the position of the first. Only
+    lists with an identity rule change.
+    """
     identify, has_nested_rules = _IDENTITY_RULES.lookup(path)
     if isinstance(tree, dict):
         for key, _, child in list_children(tree) if has_nested_rules else ():
@@ -203,6 +222,7 @@ def _identify_by_device(entry: Any, path: KeyPath) -> Hashable:
 
 
 def _get_target(entry: dict[str, Any], path: KeyPath, kind: str) -> str:
+    """Return the entry's `target`. Raises BadKey, which names the `kind`, if it has none."""
     if not isinstance(entry.get("target"), str):
         raise BadKey(
             path, f"service {kind} {'.'.join(path)} is missing a mount target", omit_path=True

@@ -25,7 +25,10 @@ def normalise(tree: dict[str, Any], name: str, environment: Mapping[str, str]) -
 
 
 def _add_default_network(tree: dict[str, Any], services: list[dict[str, Any]]) -> None:
-    """Put services without networks on `default`, and declare it if any service uses it."""
+    """Put services without networks on `default`, and declare it if any service uses it.
+
+    Skips services with a `provider` or a `network_mode`.
+    """
     used = False
     for service in services:
         if "provider" in service or "network_mode" in service:
@@ -41,7 +44,10 @@ def _add_default_network(tree: dict[str, Any], services: list[dict[str, Any]]) -
 
 
 def _normalise_service(service: dict[str, Any], environment: Mapping[str, str]) -> None:
-    """Fill in a service's build defaults, variables and implied dependencies in place."""
+    """Fill in a service's build defaults, variables and implied dependencies in place.
+
+    Also normalizes mount targets, and the pull policy `if_not_present` to `missing`.
+    """
     if service.get("pull_policy") == "if_not_present":
         service["pull_policy"] = "missing"
     build = service.get("build")
@@ -63,7 +69,10 @@ def _normalise_service(service: dict[str, Any], environment: Mapping[str, str]) 
 
 
 def _add_implied_dependencies(service: dict[str, Any]) -> None:
-    """Add `depends_on` entries for links, shared namespaces and `volumes_from`."""
+    """Add missing `depends_on` entries for links, shared namespaces and `volumes_from`.
+
+    They are required and `service_started`; all but those of `volumes_from` have `restart`.
+    """
     dependencies: dict[str, Any] = service.get("depends_on") or {}
 
     def add_dependency(name: str, *, restart: bool) -> None:
@@ -107,7 +116,7 @@ def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep_un
 
 
 def _name_resources(tree: dict[str, Any], project: str) -> None:
-    """Name each unnamed resource `PROJECT_KEY`, or `DOCUMENT_KEY` if it is external."""
+    """Name each unnamed resource `PROJECT_KEY`, or `KEY` if it is external."""
     for kind in _NAMED_RESOURCE_KINDS:
         resources = tree.get(kind)
         for key, resource in resources.items() if isinstance(resources, dict) else ():

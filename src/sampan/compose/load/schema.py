@@ -48,6 +48,7 @@ _PORT = re.compile(r"^\d+(-\d+)?(/[a-zA-Z]+)?$")
 
 @cache
 def load_schema(name: str) -> dict[str, Any]:
+    """Return a schema from the data directory, cached; Compose's gets the newer keys added."""
     schema: dict[str, Any] = decode((_DATA_DIR / name).read_bytes())
     if name == COMPOSE_SCHEMA:
         _add_newer_keys(schema)
@@ -227,7 +228,7 @@ def _check_scalar(schema: dict[str, Any], value: Any, path: KeyPath) -> Iterator
 
 
 def _check_format(kind: str, value: str) -> str:
-    """Return why a string isn't of the schema format `kind`, or "" if it is."""
+    """Return why a string isn't a valid "duration" or "expose"; "" if valid, or another `kind`."""
     if kind == "duration":
         try:
             Duration.parse(value)

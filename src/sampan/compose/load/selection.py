@@ -51,7 +51,8 @@ def select_services(
 ) -> Project:
     """Keep the named services (patterns allowed) and their dependencies; disable the rest.
 
-    Raises NoSuchService.
+    Removes `depends_on` entries for unselected services. Without names, changes nothing. Raises
+    NoSuchService, also for a required dependency that is not enabled.
     """
     if not names:
         return project
@@ -82,7 +83,10 @@ def select_services(
 
 
 def _collect(project: Project, name: str, selected: set[str], *, dependencies: bool) -> None:
-    """Add a service's name to `selected`, and recursively those of its dependencies."""
+    """Add a service's name to `selected`, and recursively those of its dependencies.
+
+    Raises NoSuchService for a required dependency that is not enabled.
+    """
     if name in selected:
         return
     selected.add(name)

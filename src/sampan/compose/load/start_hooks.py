@@ -36,6 +36,7 @@ def list_hook_containers(service: ComposeService) -> list[ComposeService]:
 
 
 def _merge(key: str, base: Any, override: Any) -> Any:
+    """Merge mappings, concatenate tuples except command and entrypoint, and replace the rest."""
     if isinstance(base, Mapping):
         return {**base, **override}
     return (*base, *override) if isinstance(base, tuple) and key not in _REPLACED_KEYS else override

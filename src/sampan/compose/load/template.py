@@ -120,7 +120,11 @@ def substitute(
 def _evaluate(
     reference: VariableReference, lookup: Lookup, on_unset: MessageCallback | None, depth: int
 ) -> str:
-    """Return a variable reference's value, applying its `-`, `+` or `?` operator."""
+    """Return a variable reference's value, applying its `-`, `+` or `?` operator.
+
+    The operator's argument is interpolated even if it is not used. Calls `on_unset` for an unset
+    variable without an operator. Raises RequiredVariableMissing.
+    """
     value = lookup(reference.name)
     operator = reference.operator
     if not operator:

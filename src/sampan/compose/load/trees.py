@@ -141,7 +141,10 @@ class TreeLoader:
         return self._documents_by_file[file]
 
     def read_text(self, file: str) -> str:
-        """Read a Compose file's text, or stdin's for "-". Raises FileMissing, InvalidArgument."""
+        """Read a Compose file's text, or stdin's for "-".
+
+        Raises FileMissing, or InvalidArgument if the file is unreadable, not text or over 16 MiB.
+        """
         if file == "-":
             return self._options.stdin
         try:
@@ -158,7 +161,10 @@ class TreeLoader:
     def _interpolate_document(
         self, document: YamlDocument, environment: Mapping[str, str]
     ) -> tuple[dict[str, Any], bool]:
-        """Return a checked copy of the document's tree, and whether its lists have equal items."""
+        """Return an interpolated, validated copy of the tree, and whether it has duplicate items.
+
+        An empty document gives {}. Interpolates only if the options say so. Raises ComposeError.
+        """
         tree: Any = document.tree
         if tree is None:
             return {}, False
@@ -189,7 +195,11 @@ class TreeLoader:
         environment: Mapping[str, str],
         chain: tuple[str, ...],
     ) -> dict[str, Any]:
-        """Merge one document, with its `extends` and `include`, over `tree`; return the result."""
+        """Merge one document, with its `extends` and `include`, over `tree`; return the result.
+
+        Changes `tree`, applying the document's resets first. The result is validated and canonical.
+        A `version` key is removed and recorded, with a warning.
+        """
         interpolated, has_duplicates = self._interpolate_document(document, environment)
         is_standalone = not (
             tree or has_duplicates or "include" in interpolated or _has_extends(interpolated)
@@ -258,7 +268,11 @@ class TreeLoader:
     def _load_base(
         self, file: str, directory: FilePath, environment: Mapping[str, str]
     ) -> ServicesFile:
-        """Load the services of a file that another one extends: canonical, with absolute paths."""
+        """Load the services of a file that another one extends: canonical, with resolved paths.
+
+        The result is cached by path. Raises FileMissing, Unsupported for a remote file, and BadKey
+        if it has no services.
+        """
         reject_remote(file)
         path = str(directory / file)
         if path not in self._bases:

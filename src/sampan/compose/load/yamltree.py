@@ -172,7 +172,11 @@ class _Builder:
         return BadSyntax(self._document.file, node.start_mark.line + 1, problem)
 
     def build(self, node: Any, path: KeyPath) -> Any:
-        """Convert a YAML node to plain values, recording `!reset` and `!override` paths."""
+        """Convert a YAML node to plain values, recording `!reset` and `!override` paths.
+
+        Returns _REMOVED for `!reset`. Raises BadSyntax, also for a cycle or nesting beyond
+        MAX_DEPTH.
+        """
         if node.tag == "!reset":
             self._document.resets.append(path)
             return _REMOVED
@@ -233,7 +237,10 @@ class _Builder:
     def _merge(
         self, node: Any, path: KeyPath, target: dict[str, Any], lines: dict[str, int]
     ) -> None:
-        """Add the keys of a `<<` value that the mapping doesn't have itself."""
+        """Add the keys of a `<<` value that the mapping doesn't have; the first source wins.
+
+        Raises BadSyntax unless the value is a mapping or a sequence of mappings.
+        """
         sources = node.value if isinstance(node, yaml.SequenceNode) else [node]
         for source in sources:
             if not isinstance(source, yaml.MappingNode):
@@ -255,7 +262,10 @@ class _Builder:
         return value
 
     def _build_scalar(self, node: Any) -> Any:
-        """Convert a YAML scalar to a Python value, according to its tag and quoting."""
+        """Convert a YAML scalar to a Python value, according to its tag and quoting.
+
+        A custom tag yields the text. Raises BadSyntax if the text doesn't fit a standard `!!` tag.
+        """
         text: str = node.value
         if node.tag in {"", "!override"}:
             return parse_plain_scalar(text) if node.style in {None, ""} else text
@@ -276,6 +286,7 @@ class _Builder:
         return text
 
     def _decode_binary(self, node: Any) -> str:
+        """Decode a `!!binary` scalar to text with surrogate escapes. Raises BadSyntax."""
         try:
             content = base64.b64decode(node.value, validate=False)
             return content.decode("utf-8", "surrogateescape")

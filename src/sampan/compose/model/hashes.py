@@ -48,6 +48,7 @@ def hash_network(network: ComposeNetwork) -> str:
 
 
 def hash_volume(volume: ComposeVolume) -> str:
+    """Hash a volume; an unset driver counts as "local"."""
     return _hash(replace(volume, driver=volume.driver or "local"))
 
 
@@ -61,4 +62,5 @@ def _render(record: ModelRecord) -> str:
 
 
 def hash_bytes(content: bytes) -> str:
+    """Return the SHA-256 of the bytes, in hex."""
     return sha256(content).hexdigest()

@@ -44,7 +44,10 @@ def list_label_warnings(project: Project) -> Iterator[str]:
 
 
 def list_deploy_warnings(project: Project) -> Iterator[str]:
-    """Yield a warning for each Sampan label under `deploy.labels`, which only stacks apply."""
+    """Yield a warning for each Sampan label under `deploy.labels`, which only stacks apply.
+
+    Skips labels that the service's own labels have too.
+    """
     for name, service in project.services.items():
         service_keys = set(map(normalize_word, service.labels))
         for key in service.deploy.labels if service.deploy else ():
@@ -62,7 +65,9 @@ def list_deploy_warnings(project: Project) -> Iterator[str]:
 def make_misplaced_label(project: Project, service: ComposeService) -> dict[str, str]:
     """Return the label that reports a misplaced socket label to the engine, or {}.
 
-    Raises InvalidArgument for a misplaced login label, which no older container relies on.
+    Checks `deploy.labels` and the service's `x-sampan`, and the project's if the service mounts a
+    socket or has a domain. A correctly placed label wins. Raises InvalidArgument for a misplaced
+    login label, which no older container relies on.
     """
     service_keys = set(map(normalize_word, service.labels))
     deploy_keys = service.deploy.labels if service.deploy else {}
@@ -108,6 +113,7 @@ def read_sampan_extension(extensions: Mapping[str, object]) -> dict[str, object]
 
 
 def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
+    """Yield a warning for a misspelled or non-mapping `x-sampan`, and for its unknown keys."""
     for name, content in extensions.items():
         head = normalize_word(name).partition(".")[0]
         if normalize_word(name) == EXTENSION and not isinstance(content, Mapping):
@@ -122,6 +128,7 @@ def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
 
 
 def _resembles_extension(name: str) -> bool:
+    """Return whether the name is a typo of `x-sampan`, or `x-sampan-KEY` for a known key."""
     if name.startswith(f"{EXTENSION}-"):
         return name.removeprefix(f"{EXTENSION}-") in EXTENSION_KEYS
     return set(name) <= set("x-sampne") and bool(find_closest_match(name, [EXTENSION], 0.85))

@@ -67,7 +67,11 @@ def make_container_labels(
     config_hash: str,
     image: str,
 ) -> dict[str, str]:
-    """Return the service's own labels plus Compose's; a `slug` marks a one-off container."""
+    """Return the service's own labels plus Compose's, which take precedence.
+
+    With a `slug`, the container is a one-off and has no number label. The image, env file and
+    source file labels are omitted if empty.
+    """
     labels = {
         **service.labels,
         PROJECT: project.name,

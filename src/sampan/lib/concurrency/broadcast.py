@@ -48,6 +48,7 @@ class Broadcaster(Generic[Item]):
         return len(self._subscriptions)
 
     def publish(self, item: Item) -> None:
+        """Queue the item for each subscriber; a full queue drops its oldest item."""
         for subscription in self._subscriptions:
             subscription.queue.append(item)
             subscription.changed.set()
@@ -60,6 +61,7 @@ class Broadcaster(Generic[Item]):
 
     @contextmanager
     def subscribe(self) -> Iterator[Subscription[Item]]:
+        """Yield a subscription to the items that are published while the block is entered."""
         subscription: Subscription[Item] = Subscription(self._limit)
         self._subscriptions.add(subscription)
         try:

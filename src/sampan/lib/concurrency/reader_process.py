@@ -42,8 +42,8 @@ async def run_reader(
 ) -> bytes:
     """Run `module`, whose main calls `serve_reader`, and return its JSON output.
 
-    `feed` writes the process's standard input, in a thread. Raises ReaderFailed, and what `feed`
-    raises.
+    `feed` writes the process's standard input, in a thread; its error takes precedence. If the
+    process fails, raises ReaderFailed with the last line of its stderr, or with the CPU time limit.
     """
     command = [sys.executable, "-P", "-m", module, *arguments]
     read_fd, write_fd = os.pipe()
@@ -79,7 +79,11 @@ def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
 
 
 def serve_reader(work: Callable[[], object]) -> None:
-    """Set resource limits, run `work` and print its result as JSON; exit 1 if it fails."""
+    """Set resource limits, run `work` and print its result as JSON.
+
+    Also lowers the process's priority and disables core dumps. On failure, including an oversized
+    result, prints a short reason to stderr and exits with status 1.
+    """
     ctypes.CDLL(None).prctl(_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")

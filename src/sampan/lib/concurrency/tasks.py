@@ -63,6 +63,7 @@ class TaskGroup(asyncio.TaskGroup):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
+        """Wait for the tasks; if also cancelled externally, raise that instead of their errors."""
         had_cancelled = self._has_cancelled_parent()
         try:
             await super().__aexit__(kind, error, trace)
@@ -111,6 +112,7 @@ if sys.version_info < (3, 11, 3):
 
 
 def _count_cancellations() -> int:
+    """Return the current task's number of pending cancellation requests; 0 without a task."""
     task = asyncio.current_task()
     return task.cancelling() if task else 0
 

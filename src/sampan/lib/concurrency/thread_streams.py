@@ -78,6 +78,11 @@ class _ThreadWriter:
         self.is_abandoned = False
 
     def write(self, data: bytes | memoryview, /) -> int:
+        """Buffer `data`, flush at CHUNK_BYTES, and return its length.
+
+        May block. At the first full chunk, asks the event loop to open the direct sink, if any.
+        Large writes then go straight to that sink. Raises ConnectionError if the reader is gone.
+        """
         if self._may_request_sink and len(self._buffer) + len(data) >= CHUNK_BYTES:
             self._may_request_sink = False
             self._enqueue(b"")
@@ -92,6 +97,7 @@ class _ThreadWriter:
         return len(data)
 
     def flush(self) -> None:
+        """Pass any buffered bytes to the direct sink if it is open, or else to the event loop."""
         buffer, self._buffer = self._buffer, bytearray()
         if buffer and self.direct_sink is not None:
             self.direct_sink.write([memoryview(buffer)])
@@ -161,6 +167,10 @@ class _ThreadReader:
         self.task = asyncio.create_task(self._fill(source))
 
     async def _fill(self, source: AsyncIterator[bytes]) -> None:
+        """Queue the source's chunks with back-pressure, then EOF; close a generator source.
+
+        An error of the source is stored in `failure`, not raised.
+        """
         batch_bytes = 0
         try:
             async for chunk in source:
@@ -185,7 +195,10 @@ class _ThreadReader:
         self.task.cancel()
 
     def read(self, size: int, /) -> bytes:
-        """Return up to `size` bytes, waiting for at least one; b"" at the end of the stream."""
+        """Return up to `size` bytes, waiting for at least one; b"" at the end of the stream.
+
+        Raises the source's error, even if chunks remain, or Cancelled after `interrupt`.
+        """
         while (chunk := self._remainder or self._chunks.get()) is None:
             self._loop.call_soon_threadsafe(self._free_batches.release)
         if not chunk:

@@ -177,6 +177,7 @@ class Workers:
             raise
 
     def _abandon(self, key: str, thread: Thread) -> None:
+        """If the thread still runs, record it so that calls with `key` fail until it exits."""
         if thread.is_alive():
             self._abandoned[key] = thread
 
@@ -215,6 +216,7 @@ async def run_in_own_thread(function: Callable[..., Result], *args: object) -> R
 
 
 def _run_into_future(outcome: Future[Result], call: Callable[[], Result]) -> None:
+    """Run the call, and set its result or any exception on `outcome`."""
     try:
         outcome.set_result(call())
     except BaseException as failure:  # noqa: BLE001 - the caller's, whatever it is
@@ -230,7 +232,11 @@ def _count_allowed_threads(threads: Mapping[Thread, float], limit: int) -> int:
 def _run_worker(
     calls: "SimpleQueue[_Call | None]", threads: dict[Thread, float], limit: int
 ) -> None:
-    """Run calls from the queue until it is closed or this thread is surplus."""
+    """Run calls from the queue until it is closed or this thread is surplus.
+
+    Delivers each result or exception to the caller's loop, and records in `threads` when the
+    current call began. Passes the stop marker (None) on to the next thread.
+    """
     thread = current_thread()
     while (call := calls.get()) is not None:
         threads[thread] = monotonic()

@@ -72,6 +72,7 @@ def make_root_private(root: Path, layout: RootLayout, *, owner: int = -1) -> Non
 
 
 def _is_program_entry(path: Path, layout: RootLayout) -> bool:
+    """Return whether the layout matches the name; a `marked` directory needs matching content."""
     if path.name in layout.marked:
         return any(any(path.glob(name)) for name in layout.marked[path.name])
     names = (*layout.folders, *layout.files, *layout.patterns)
@@ -87,10 +88,11 @@ def _is_unused(path: Path, layout: RootLayout) -> bool:
 def _make_private(path: Path, owner: int) -> bool:
     """Set `owner` and clear group and other permissions on a path.
 
-    Returns False if the path remains world-accessible or has the wrong owner.
+    Returns False if the path remains world-accessible or has the wrong owner, and True if it no
+    longer exists.
 
     A symlink, such as one to a directory moved to another disk, is followed only if the current
-    user or root owns it.
+    user or root owns it; otherwise the result is False.
     """
     try:
         if path.is_symlink() and path.lstat().st_uid not in {0, os.geteuid()}:
@@ -109,6 +111,7 @@ def _make_private(path: Path, owner: int) -> bool:
 
 
 def _create_private_entries(root: Path, layout: RootLayout) -> None:
+    """Create the layout's missing directories (mode 0700) and empty files (mode 0600)."""
     for name in layout.folders:
         with suppress(FileExistsError):
             (root / name).mkdir(mode=0o700)

@@ -38,9 +38,10 @@ def format_ns(time_ns: int, *, fixed: bool = False) -> str:
 
 
 def parse_ns(text: str, *, local: bool = False) -> int:
-    """Parse an RFC 3339 time, also a shortened one or one with an offset. Raises ValueError.
+    """Parse an RFC 3339 time, also a shortened one or one with an offset.
 
-    A time without a zone is in UTC, or with `local` in this process's time zone.
+    Raises ValueError. A time without a zone is in UTC, or with `local` in this process's time zone.
+    Returns 0 for "" and for Go's zero time.
     """
     if text in {"", ZERO_TIME}:
         return 0

@@ -103,6 +103,7 @@ class Execution:
                 raise _Break if node.source == "break" else _Continue
 
     def _run_block(self, node: BlockNode, dot: object) -> None:
+        """Run an `if`, `with` or `range` block; its variables go out of scope afterwards."""
         scope_start = len(self._variables)
         if node.source == "range":
             self._run_range(node, dot)
@@ -116,6 +117,11 @@ class Execution:
         del self._variables[scope_start:]
 
     def _run_range(self, node: BlockNode, dot: object) -> None:
+        """Run the body for each item, or the `else` branch if there are none.
+
+        Binds the item to the dot and to the last declared variable, and the key to the first of
+        two. Handles `break` and `continue`.
+        """
         names = node.pipeline.names
         value = self._evaluate_pipeline(node.pipeline, dot, declare=False)
         items = self._list_items(node, value)
@@ -137,7 +143,11 @@ class Execution:
             self.run(node.otherwise, dot)
 
     def _list_items(self, node: BlockNode, value: object) -> list[tuple[object, object]]:
-        """Return the (key, item) pairs that `range` iterates over for the value."""
+        """Return the (key, item) pairs that `range` iterates over for the value.
+
+        Maps are sorted by key, an integer n yields 0 to n - 1, and nil yields nothing. Raises
+        TemplateError for other types, including structs and strings.
+        """
         if value is None or isinstance(value, NoValue):
             return []
         if isinstance(value, dict) and not isinstance(value, GoStruct):
@@ -163,6 +173,7 @@ class Execution:
         return value
 
     def _assign(self, node: PipelineNode, value: object) -> None:
+        """Assign to the innermost variable of the pipeline's name. Raises TemplateError if none."""
         for index in range(len(self._variables) - 1, -1, -1):
             if self._variables[index][0] == node.names[0]:
                 self._variables[index] = (node.names[0], value)
@@ -170,7 +181,10 @@ class Execution:
         raise self.make_error(node, f"undefined variable: {node.names[0]}")
 
     def _evaluate_command(self, node: CommandNode, dot: object, piped: object) -> object:
-        """Evaluate one command of a pipeline; `piped` is the previous command's result."""
+        """Evaluate one command of a pipeline; `piped` is the previous command's result.
+
+        Raises TemplateError if anything but a function or a field gets arguments.
+        """
         first, *operands = node.arguments
         if isinstance(first, Function):
             return self._call(node, first, operands, dot, piped)
@@ -191,7 +205,11 @@ class Execution:
         dot: object,
         piped: object,
     ) -> object:
-        """Call a template function with `operands`, followed by the `piped` value if any."""
+        """Call a template function with `operands`, followed by the `piped` value if any.
+
+        `and` and `or` short-circuit. Raises TemplateError for a wrong argument count or a
+        FunctionError.
+        """
         if function.name in {"and", "or"}:
             return self._short_circuit(function.name, operands, dot, piped)
         arguments = [self._evaluate(argument, dot) for argument in operands]
@@ -221,6 +239,7 @@ class Execution:
         return value if piped is _ABSENT else piped
 
     def _evaluate(self, node: TemplateNode, dot: object) -> object:
+        """Return an operand's value, calling a bare function name. Raises TemplateError."""
         if isinstance(node, Constant):
             return node.value
         if isinstance(node, Dot):
@@ -236,13 +255,18 @@ class Execution:
         raise self.make_error(node, "not an operand")
 
     def _read_variable(self, node: Variable) -> object:
+        """Return the innermost variable of this name. Raises TemplateError if it is undefined."""
         for name, value in reversed(self._variables):
             if name == node.name:
                 return value
         raise self.make_error(node, f"undefined variable: {node.name}")
 
     def _read_field(self, node: Field, dot: object, arguments: list[object]) -> object:
-        """Evaluate a field chain, calling callable members; the last one gets `arguments`."""
+        """Evaluate a field chain, calling callable members; the last one gets `arguments`.
+
+        The arguments are passed as strings. Raises TemplateError if that member is not callable but
+        gets arguments.
+        """
         value = dot if node.operand is None else self._evaluate(node.operand, dot)
         for index, name in enumerate(node.names):
             value = self._read_member(node, value, name)
@@ -257,6 +281,11 @@ class Execution:
         return value
 
     def _read_member(self, node: Field, value: object, name: str) -> object:
+        """Return a member of a struct, row or map; NO_VALUE for a missing map key.
+
+        Raises TemplateError for a missing field of a struct or row, and for any other type of
+        value.
+        """
         if isinstance(value, TemplateRow | GoStruct):
             try:
                 return value.find(name)

@@ -43,7 +43,10 @@ def sprintf(template: object, *values: object) -> str:
 
 
 def _format_value(options: str, verb: str, value: object) -> str:
-    """Format one value by a verb with its flags, width and precision."""
+    """Format one value by a verb with its flags, width and precision.
+
+    Returns `%!VERB(TYPE=VALUE)` if the verb doesn't fit the value's type.
+    """
     flags = options[: len(options) - len(options.lstrip(_FLAGS))]
     width, _, precision = options[len(flags) :].partition(".")
     body = _format_unpadded(flags, verb, value, precision if "." in options else None)

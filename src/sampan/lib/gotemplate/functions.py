@@ -43,7 +43,7 @@ def _println(*values: object) -> str:
 
 
 def _len(value: object) -> int:
-    """Return the value's length as Go's `len` does: a string's in bytes."""
+    """Return the length as Go's `len` does, a string's in bytes. Raises FunctionError."""
     if isinstance(value, str):
         return len(value.encode())
     if isinstance(value, list | tuple | dict) and not isinstance(value, GoStruct):
@@ -54,7 +54,11 @@ def _len(value: object) -> int:
 
 
 def _index(value: object, *keys: object) -> object:
-    """Look up the keys one after another in nested maps and lists, as Go's `index` does."""
+    """Look up the keys one after another in nested maps and lists, as Go's `index` does.
+
+    A missing map key yields "", and a string yields a byte. Raises FunctionError for a bad index or
+    a value that cannot be indexed.
+    """
     for key in keys:
         if isinstance(value, dict):
             value = value.get(format_go_value(key), "")
@@ -73,7 +77,11 @@ def _index(value: object, *keys: object) -> object:
 
 
 def _slice(value: object, *bounds: object) -> object:
-    """Slice a list, or a string by its bytes, as Go's `slice` does."""
+    """Slice a list, or a string by its bytes, as Go's `slice` does.
+
+    Ignores bounds that are not integers. Raises FunctionError for another type of value, or a bound
+    out of range.
+    """
     if not isinstance(value, str | list):
         raise FunctionError(f"can't slice item of type {get_go_type_name(value)}")
     items = value.encode() if isinstance(value, str) else value
@@ -98,7 +106,10 @@ def _classify(value: object) -> str:
 
 
 def _is_equal(first: object, *others: object) -> bool:
-    """Return whether `first` equals any of the others; raise for incompatible types."""
+    """Return whether `first` equals any of the others; nil equals only itself.
+
+    Raises FunctionError for incompatible types.
+    """
     for other in others:
         if first is None or other is None or isinstance(first, NoValue):
             if first is other:
@@ -112,6 +123,7 @@ def _is_equal(first: object, *others: object) -> bool:
 
 
 def _is_less(first: object, second: object) -> bool:
+    """Compare two strings or two numbers. Raises FunctionError for any other pair."""
     if _classify(first) != _classify(second):
         raise FunctionError("incompatible types for comparison")
     if isinstance(first, str) and isinstance(second, str):
@@ -122,6 +134,7 @@ def _is_less(first: object, second: object) -> bool:
 
 
 def _join(values: object, separator: object) -> str:
+    """Join the formatted items of a list; return "" if `values` is not a list."""
     items = values if isinstance(values, list | tuple) else []
     return format_go_value(separator).join(map(format_go_value, items))
 
@@ -135,6 +148,7 @@ def _pad(value: object, before: object, after: object) -> str:
 
 
 def _truncate(value: object, length: object) -> str:
+    """Return the first `length` characters of the value's text; all if `length` is no integer."""
     text = format_go_value(value)
     return text[:length] if isinstance(length, int) and length < len(text) else text
 

@@ -57,7 +57,10 @@ def scan_tokens(text: str) -> Iterator[Token]:
 
 
 def _find_comment_end(text: str, action_start: int) -> tuple[int, bool] | None:
-    """Return the end of a comment that starts here, and whether it trims; None if there is none."""
+    """Return the end of a comment that starts here, and whether it trims; None if there is none.
+
+    Raises TemplateError if the comment is unclosed, or the closing braces do not follow it.
+    """
     begin = action_start
     while begin < len(text) and text[begin] in _WHITESPACE:
         begin += 1
@@ -76,7 +79,11 @@ def _find_comment_end(text: str, action_start: int) -> tuple[int, bool] | None:
 
 
 def _scan_action(text: str, position: int) -> Generator[Token, None, tuple[int, bool]]:
-    """Yield one action's tokens; return the offset of the next text and whether to trim it."""
+    """Yield one action's tokens; return the offset of the next text and whether to trim it.
+
+    Each run of whitespace is one "space" token, and the last token is "close". Raises
+    TemplateError.
+    """
     while position < len(text):
         character = text[position]
         if text.startswith("}}", position):
@@ -102,6 +109,7 @@ _QUOTES = {'"': "string", "`": "raw", "'": "char"}
 
 
 def _scan_token(text: str, position: int) -> Token:
+    """Return the token at `position` within an action, as written. Raises TemplateError."""
     character = text[position]
     if character in _QUOTES:
         return _QUOTES[character], position, text[position : _find_closing_quote(text, position)]
@@ -116,6 +124,7 @@ def _scan_token(text: str, position: int) -> Token:
 
 
 def _scan_word(text: str, position: int) -> Token:
+    """Return a "dot", "field", "variable" or "word" token. Raises TemplateError for others."""
     character = text[position]
     end = position + 1
     while end < len(text) and (text[end].isalnum() or text[end] == "_"):
@@ -131,6 +140,7 @@ def _scan_word(text: str, position: int) -> Token:
 
 
 def _scan_number(text: str, position: int) -> Token:
+    """Return a "number" token with all following letters, digits, "." and "_", unvalidated."""
     end = position + 1
     while end < len(text) and (text[end].isalnum() or text[end] in "._"):
         end += 1
@@ -157,7 +167,11 @@ def _find_closing_quote(text: str, position: int) -> int:
 
 
 def unquote(quoted: str) -> str:
-    """Return the text of a Go string or character literal."""
+    """Return the text of a Go string or character literal.
+
+    An unknown escape yields its own character. Raises ValueError for a malformed hexadecimal
+    escape.
+    """
     body = quoted[1:-1]
     if quoted[0] == "`" or "\\" not in body:
         return body

@@ -55,6 +55,7 @@ class _Parser:
         return make_parse_error(self.text, offset, reason)
 
     def peek(self) -> Token:
+        """Return the current token without consuming it, or an "end of text" token."""
         if self._index < len(self._tokens):
             return self._tokens[self._index]
         return "end of text", len(self.text), ""
@@ -69,7 +70,11 @@ class _Parser:
             self._index += 1
 
     def parse_nodes(self, *, inside: str = "") -> tuple[list[TemplateNode], str]:
-        """Parse nodes up to `end` or `else`; return them with that keyword, or "" at EOF."""
+        """Parse nodes up to `end` or `else`; return them with that keyword, or "" at EOF.
+
+        Consumes the closing braces of `end`, but not of `else`. If `inside` names an open block,
+        EOF raises TemplateError.
+        """
         nodes: list[TemplateNode] = []
         while self._index < len(self._tokens):
             kind, offset, value = self.consume()
@@ -154,6 +159,10 @@ class _Parser:
         return [], False
 
     def _parse_pipeline(self, context: str) -> PipelineNode:
+        """Parse an optional declaration and commands joined by `|`, up to the closing token.
+
+        Raises TemplateError naming `context` if a command is missing.
+        """
         self.skip_space()
         offset = self.peek()[1]
         names, declares = self._parse_declaration()
@@ -173,6 +182,7 @@ class _Parser:
         return PipelineNode(offset, commands, names, declares=declares)
 
     def _parse_operands(self) -> list[TemplateNode]:
+        """Parse operands up to `}}`, `|` or `)`, which is not consumed. Raises TemplateError."""
         arguments: list[TemplateNode] = []
         while True:
             self.skip_space()
@@ -187,6 +197,7 @@ class _Parser:
             arguments.append(operand)
 
     def _parse_operand(self) -> TemplateNode | None:
+        """Parse a term and the field chain that follows it; None if no term starts here."""
         operand = self._parse_term()
         if operand is None or self.peek()[0] != "field":
             return operand
@@ -202,6 +213,10 @@ class _Parser:
         return Field(position, source, names, operand)
 
     def _parse_term(self) -> TemplateNode | None:
+        """Consume and parse one term or parenthesized pipeline; None for any other token.
+
+        A character literal becomes its code point. Raises TemplateError.
+        """
         kind, offset, value = self.consume()
         if kind == "field":
             return Field(offset, value, [value[1:]])
@@ -226,7 +241,7 @@ class _Parser:
         return None
 
     def _parse_word(self, offset: int, value: str) -> TemplateNode:
-        """Return the node for a bare word: a constant like `true`, or a known function."""
+        """Return the node for `true`, `false`, `nil` or a known function. Raises TemplateError."""
         if value in _LITERALS:
             return Constant(offset, value, _LITERALS[value])
         if value not in self.functions:
@@ -234,6 +249,7 @@ class _Parser:
         return Function(offset, value)
 
     def _parse_number(self, value: str) -> object:
+        """Parse an integer, with an optional base prefix, or else a float. Raises TemplateError."""
         try:
             return int(value, 0)
         except ValueError:

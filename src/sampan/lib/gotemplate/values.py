@@ -37,7 +37,7 @@ class GoStruct(dict[str, object]):
         self.defaults = defaults or {}
 
     def find(self, name: str) -> object:
-        """Return a member. Raises KeyError."""
+        """Return a member, or its default if it was omitted. Raises KeyError."""
         return self[name] if name in self else self.defaults[name]
 
 
@@ -73,6 +73,7 @@ class TemplateRow:
         return self.columns[name][1](self.item)
 
     def to_json(self) -> str:
+        """Return all fields except callables as JSON, with sorted keys and HTML escaped."""
         fields = {name: self.find(name) for name in self.columns}
         plain = {name: value for name, value in fields.items() if not callable(value)}
         return encode(plain, sort_keys=True, escape_html=True)
@@ -114,11 +115,15 @@ def _format_collection(value: dict[str, object] | list[object] | tuple[object, .
 
 
 def to_json(value: object) -> str:
+    """Encode a value as compact JSON with sorted maps; HTML is escaped only for a row."""
     return value.to_json() if isinstance(value, TemplateRow) else encode(_make_plain(value))
 
 
 def _make_plain(value: object) -> object:
-    """Convert a value to plain JSON data, with maps sorted as Go sorts them."""
+    """Convert a value to plain JSON data, with maps and rows sorted by key.
+
+    Structs keep their order. Missing values, nil lists and nil maps become None.
+    """
     if isinstance(value, NoValue | NilList | NilMap):
         return None
     if isinstance(value, GoStruct):

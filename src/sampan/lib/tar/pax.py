@@ -29,7 +29,10 @@ def sum_bytes(block: bytes) -> int:
 
 @lru_cache(256)  # most values repeat from one header to the next
 def parse_number(field: bytes) -> int:
-    """Parse a header's number: octal text, or GNU's base 256 (high bit of the first byte set)."""
+    """Parse a header's number: octal text, or GNU's base 256 (high bit of the first byte set).
+
+    A blank field is 0. Raises CorruptTar for other text.
+    """
     if field[0] & 0x80:
         value = int.from_bytes(field, "big") & ((1 << (8 * len(field) - 1)) - 1)
         if field[0] & 0x40:
@@ -42,7 +45,11 @@ def parse_number(field: bytes) -> int:
 
 
 def parse_pax_records(data: bytes) -> dict[str, bytes]:
-    r"""Parse records `length key=value\n`; sparse offsets of PAX 0.0 are joined into a map."""
+    """Parse `length key=value` lines, dropping records with empty values.
+
+    The sparse offsets of PAX 0.0 are joined into `GNU.sparse.map`. Raises CorruptTar, also for a
+    NUL byte in a path.
+    """
     records: dict[str, bytes] = {}
     runs: list[bytes] = []
     offset = 0
@@ -61,7 +68,7 @@ def parse_pax_records(data: bytes) -> dict[str, bytes]:
 
 
 def _parse_record(data: bytes, offset: int) -> tuple[int, bytes, bytes]:
-    """Parse the record at `offset`; return its end, key and value."""
+    """Parse the record at `offset`; return its end, key and value. Raises CorruptTar."""
     space = data.find(b" ", offset, offset + 20)
     digits = data[offset:space] if space > 0 else b""
     if not digits.isdigit():

@@ -137,7 +137,7 @@ class TarReader:
             yield entry
 
     def read(self, size: int = CHUNK) -> memoryview:
-        """Return up to `size` bytes of the entry's stored data; empty at its end."""
+        """Return up to `size` bytes of the entry's data; empty at its end. Raises UnexpectedEof."""
         size = min(size, self._remaining)
         if size == 0:
             return memoryview(b"")
@@ -169,6 +169,7 @@ class TarReader:
             pass
 
     def _copy_sparse(self, descriptor: int, entry: TarEntry) -> None:
+        """Set the file's size, and write each data run at its offset. Raises UnexpectedEof."""
         assert entry.sparse is not None
         os.ftruncate(descriptor, entry.size_bytes)
         for offset, length in entry.sparse:
@@ -185,6 +186,7 @@ class TarReader:
             yield bytes(self.read())
 
     def _refill(self) -> None:
+        """Replace the buffer with the source's next chunk. Raises UnexpectedEof at its end."""
         data = self._source.read(CHUNK)
         if not data:
             raise UnexpectedEof
@@ -192,6 +194,7 @@ class TarReader:
         self._offset = 0
 
     def _skip(self, size: int) -> None:
+        """Discard `size` bytes of the archive. Raises UnexpectedEof."""
         while size:
             if self._offset == len(self._buffer):
                 self._refill()
@@ -200,7 +203,7 @@ class TarReader:
             size -= step
 
     def _read_block(self) -> bytes | None:
-        """Return the next 512 bytes, or None at a clean end of the source."""
+        """Return the next 512 bytes; None at EOF. Raises UnexpectedEof for a partial block."""
         start = self._offset
         if len(self._buffer) - start >= BLOCK:
             self._offset = start + BLOCK
@@ -220,7 +223,7 @@ class TarReader:
         return block
 
     def _read_extended_header(self, size: int) -> bytes:
-        """Read the data of a long name or of PAX records."""
+        """Read a long name or PAX records, and skip the padding. Raises CorruptTar above 1 MiB."""
         if size > MAX_EXTENDED_HEADER_BYTES:
             raise_invalid_header()
         self._remaining = size
@@ -229,7 +232,11 @@ class TarReader:
         return data
 
     def _read_entry(self) -> TarEntry | None:
-        """Skip the current entry's remaining data; return the next entry, or None at the end."""
+        """Skip the current entry's remaining data; return the next entry, or None at the end.
+
+        One zero block or EOF ends the archive. Applies preceding PAX records and GNU long names.
+        Raises CorruptTar.
+        """
         remaining = self._remaining
         padding = self._padding
         self._remaining = self._padding = 0
@@ -295,6 +302,7 @@ class TarReader:
             raise_invalid_header()
 
     def _require_block(self) -> bytes:
+        """Return the next 512 bytes. Raises UnexpectedEof at the end of the source."""
         block = self._read_block()
         if block is None:
             raise UnexpectedEof
@@ -302,7 +310,10 @@ class TarReader:
 
 
 def _unpack_header(header: bytes) -> tuple[bytes, ...]:
-    """Split a tar header into its fields, and verify its checksum."""
+    """Split a tar header into its fields.
+
+    Raises CorruptTar for a wrong checksum. Accepts both the unsigned and the signed checksum.
+    """
     fields: tuple[bytes, ...] = _HEADER.unpack(header)
     stored = parse_number(fields[6])
     if sum_bytes(header) - sum(header[148:156]) + 256 != stored:
@@ -314,7 +325,11 @@ def _unpack_header(header: bytes) -> tuple[bytes, ...]:
 
 
 def _make_entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> TarEntry:
-    """Build a tar entry from a header's fields, overridden by the PAX `records`."""
+    """Build a tar entry from a header's fields, overridden by the PAX `records`.
+
+    An old-style regular file whose name ends with "/" is a directory. Kinds without data get size
+    0. Raises CorruptTar for an invalid number.
+    """
     name = fields[0].partition(b"\0")[0]
     if fields[14][0] and fields[9].startswith(b"ustar\0"):  # the prefix is POSIX only
         name = fields[14].partition(b"\0")[0] + b"/" + name

@@ -20,7 +20,10 @@ _MAX_DIGITS = 20
 def read_old_gnu(
     header: bytes, read_block: Callable[[], bytes], parse_number: Callable[[bytes], int]
 ) -> SparseMap:
-    """Read an old GNU sparse map: four pairs in the header, 21 in each extension block."""
+    """Read an old GNU sparse map: four pairs in the header, 21 in each extension block.
+
+    Stops reading extension blocks once it has MAX_RUNS runs.
+    """
     runs = _parse_pairs(header[386:482], parse_number)
     is_extended = header[482]
     while is_extended and len(runs) < MAX_RUNS:
@@ -31,7 +34,7 @@ def read_old_gnu(
 
 
 def _parse_pairs(data: bytes, parse_number: Callable[[bytes], int]) -> list[tuple[int, int]]:
-    """Parse the (offset, length) pairs of an old GNU sparse header."""
+    """Parse the (offset, length) pairs of an old GNU sparse header, up to the first empty one."""
     pairs = []
     for offset in range(0, len(data), _PAIR_BYTES):
         if data[offset] == 0:
@@ -58,14 +61,17 @@ def read_pax(records: dict[str, bytes], read_block: Callable[[], bytes]) -> Spar
 
 
 def _make_pairs(numbers: list[int]) -> SparseRuns:
-    """Group a flat list of numbers into a sparse file's (offset, length) runs."""
+    """Group numbers into (offset, length) runs. Raises ValueError for an odd count."""
     if len(numbers) % 2:
         raise ValueError("odd number of offsets and lengths")
     return tuple(zip(numbers[::2], numbers[1::2], strict=True))
 
 
 def _read_map_in_data(read_block: Callable[[], bytes]) -> tuple[int, SparseRuns]:
-    """Read the sparse map that precedes a file's data; return the bytes used and the runs."""
+    """Read the sparse map that precedes a file's data; return the bytes used and the runs.
+
+    Consumes whole blocks. Raises ValueError if the map is malformed or has more than MAX_RUNS runs.
+    """
     consumed = 0
     rest = b""
     numbers: list[int] = []  # how many pairs there are, then the pairs

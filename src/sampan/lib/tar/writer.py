@@ -32,9 +32,10 @@ class TarWriter:
         self.file_bytes = 0
 
     def add(self, entry: TarEntry, data: Readable | None = None) -> None:
-        """Write one member; exactly `size_bytes` are taken from `data`.
+        """Write one member, and count it in `members` and `file_bytes`.
 
-        If the file shrinks while it is read, it is padded with zeros, because the header is already
+        Exactly `size_bytes` are taken from `data`; without `data`, only the header is written. If
+        the file shrinks while it is read, it is padded with zeros, because the header is already
         written. For a sparse file, `data` must contain only the data runs.
         """
         self.members += 1
@@ -119,13 +120,17 @@ def encode_header(entry: TarEntry, *, stored: int | None = None) -> bytes:
 
 
 def _encode_sparse_map(runs: tuple[tuple[int, int], ...]) -> bytes:
+    """Encode a PAX 1.0 sparse map as decimal lines (count, then pairs), padded to a block."""
     numbers = [len(runs), *(number for run in runs for number in run)]
     text = b"".join(b"%d\n" % number for number in numbers)
     return text + bytes(-len(text) % BLOCK)
 
 
 def _split_name(entry: TarEntry, records: dict[str, bytes]) -> tuple[bytes, bytes]:
-    """Return the name and prefix fields; add a `path` to `records` if the name doesn't fit."""
+    """Return the name and prefix fields; a directory's name gets a trailing slash.
+
+    If the name is not ASCII or doesn't fit, truncates it and adds the full `path` to `records`.
+    """
     name = os.fsencode(entry.name)
     if entry.kind is TarKind.DIRECTORY and not name.endswith(b"/"):
         name += b"/"
@@ -158,6 +163,7 @@ def _fit_number(records: dict[str, bytes], key: str, value: int, limit: int) -> 
 
 
 def _encode_pax(name: bytes, records: dict[str, bytes]) -> bytes:
+    """Encode a PAX header block named `PaxHeaders.0/BASENAME`, and its sorted, padded records."""
     body = b"".join(_encode_record(key, records[key]) for key in sorted(records))
     header_name = b"PaxHeaders.0/" + name.rstrip(b"/").rpartition(b"/")[2]
     block = _encode_block(header_name[:100], b"x", size=len(body))

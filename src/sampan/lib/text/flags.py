@@ -92,10 +92,12 @@ class Flags:
         return bool(self.value(name))
 
     def get_text(self, name: str) -> str:
+        """Return the flag's value or default as a string; "" if it has neither."""
         value = self.value(name)
         return "" if value is None else str(value)
 
     def get_int(self, name: str) -> int:
+        """Return the flag's value or default if it is an integer, or else 0."""
         value = self.value(name)
         return value if isinstance(value, int) else 0
 
@@ -123,7 +125,11 @@ class Flags:
         return result
 
     def store(self, flag: Flag, raw: str) -> None:
-        """Parse `raw` by the flag's kind, and store or append the value. Raises FlagError."""
+        """Parse `raw` by the flag's `check` or kind, and store the value.
+
+        Raises FlagError. A repeatable flag accumulates its values; otherwise the last wins. An
+        alias is stored under the name in `alias_of`.
+        """
         parse_value = flag.check or VALUE_PARSERS.get(flag.kind, str)
         try:
             values = [parse_value(part) for part in _split_value(flag, raw)]
@@ -141,7 +147,11 @@ class Flags:
 
 
 def _split_value(flag: Flag, raw: str) -> list[str]:
-    """Split a flag's value into items. An empty filter has no items, unless it has a check."""
+    """Split the value of a comma-separated kind as CSV; other values are one item.
+
+    An empty value has no items for those kinds, and for a filter without a check. Raises
+    ValueError.
+    """
     if flag.kind in _COMMA_SEPARATED_KINDS:
         from sampan.lib.text.csvfields import split_fields
 
@@ -152,6 +162,7 @@ def _split_value(flag: Flag, raw: str) -> list[str]:
 
 
 def _parse_bool(raw: str) -> bool:
+    """Parse a boolean as Go's strconv.ParseBool does. Raises ValueError."""
     if raw in _TRUE:
         return True
     if raw in _FALSE:
@@ -160,7 +171,10 @@ def _parse_bool(raw: str) -> bool:
 
 
 def parse_int(raw: str, *, bits: int = 64, signed: bool = True) -> int:
-    """Parse an integer as Go's flags do, except that a leading 0 does not mean octal."""
+    """Parse an integer as Go's flags do, except that a leading 0 does not mean octal.
+
+    Raises ValueError with Go's message if the syntax is invalid or the value exceeds `bits`.
+    """
     prefix = f'strconv.{"ParseInt" if signed else "ParseUint"}: parsing "{raw}"'
     digits = raw[1:] if signed and raw.startswith(("+", "-")) else raw
     try:
@@ -176,7 +190,7 @@ def parse_int(raw: str, *, bits: int = 64, signed: bool = True) -> int:
 
 
 def _parse_float(raw: str) -> float:
-    """Parse a finite number."""
+    """Parse a finite decimal number, with an optional exponent. Raises ValueError."""
     if raw.isascii() and raw.strip("0123456789.eE+-") == "":
         try:
             if abs(value := float(raw)) < float("inf"):
@@ -187,7 +201,7 @@ def _parse_float(raw: str) -> float:
 
 
 def _parse_bytes(raw: str) -> int:
-    """Parse a size such as "512m" to a number of bytes."""
+    """Parse a size such as "512m" in binary units to bytes. Raises ValueError."""
     from sampan.lib.units import parse_size_bytes
 
     if raw != raw.strip() and not raw.removesuffix(" ").isdecimal():
@@ -208,7 +222,10 @@ def _parse_duration(raw: str) -> int:
 
 
 def _parse_decimal(raw: str) -> int:
-    """Parse a number of CPUs ("1.5", "1/2") into billionths."""
+    """Parse a number of CPUs ("1.5", "1/2") into billionths.
+
+    Raises ValueError if it is malformed, is not a whole number of billionths, or exceeds int64.
+    """
     integer_part, _, fraction = raw.partition(".")
     denominator: int
     if raw.isascii() and (integer_part + fraction).isdecimal():
@@ -225,7 +242,7 @@ def _parse_decimal(raw: str) -> int:
 
 
 def _parse_ratio(raw: str) -> tuple[int, int]:
-    """Parse the rarer forms of a rational number: "1/2", "+1.5" or "5e-1"."""
+    """Parse "1/2", "+1.5" or "5e-1" into a reduced (numerator, denominator). Raises ValueError."""
     from fractions import Fraction
 
     numerator, slash, denominator = raw.partition("/")
@@ -264,7 +281,11 @@ VALUE_PARSERS: dict[str, Callable[[str], object]] = {
 def _store_long(
     flags: Flags, flags_by_name: dict[str, Flag], arg: str, remaining: Iterator[str]
 ) -> None:
-    """Store a `--name[=value]` flag, consuming the next argument if it needs a value."""
+    """Store a `--name[=value]` flag, consuming the next argument if it needs a value.
+
+    A bool flag without a value is true. Raises FlagError for an unknown flag, or a missing or
+    invalid value.
+    """
     name, equals, attached = arg[2:].partition("=")
     if not name or name.startswith("-"):
         raise FlagError(f"bad flag syntax: {arg}")
@@ -279,7 +300,11 @@ def _store_long(
 def _store_short(
     flags: Flags, flags_by_name: dict[str, Flag], arg: str, remaining: Iterator[str]
 ) -> None:
-    """Store a cluster of short flags such as `-it`; the last may consume the next argument."""
+    """Store a cluster of short flags such as `-it`.
+
+    Raises FlagError. The first flag that takes a value gets the rest of the cluster (after an
+    optional "="), or else the next argument.
+    """
     for end, letter in enumerate(arg[1:], 2):
         if (flag := flags_by_name.get(letter)) is None:
             raise FlagError(f"unknown shorthand flag: '{letter}' in {arg}")
@@ -297,7 +322,11 @@ def _store_short(
 def parse(
     declared: Sequence[Flag], args: Sequence[str], *, interspersed: bool = True
 ) -> tuple[Flags, list[str]]:
-    """Parse a command's arguments into flags and positional arguments. Raises FlagError."""
+    """Parse a command's arguments into flags and positional arguments.
+
+    Raises FlagError. `--help` and `-h` are predefined, unless `declared` uses these names. Without
+    `interspersed`, the first positional argument ends the flags.
+    """
     long = {"help": HELP} | {flag.name: flag for flag in declared}
     short = {"h": HELP} | {flag.short: flag for flag in declared if flag.short}
     flags = Flags(declared)

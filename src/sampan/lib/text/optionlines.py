@@ -14,7 +14,10 @@ MIN_DESCRIPTION_WIDTH = 24
 
 
 def format_option(name: str, short: str, kind: str) -> str:
-    """Format an option as `-s, --name kind`; `kind` is "" for a switch."""
+    """Format an option as an indented `-s, --name kind`; `kind` is "" for a switch.
+
+    Without a short form, spaces keep `--name` in the same column.
+    """
     head = f"  -{short}, --{name}" if short else f"      --{name}"
     return f"{head} {kind}".rstrip()
 
@@ -31,7 +34,10 @@ def lay_out_options(entries: Sequence[tuple[str, str]]) -> list[str]:
 
 
 def wrap(text: str, width: int) -> list[str]:
-    """Break a text into lines of at most `width`, keeping its own line breaks."""
+    """Break a text at spaces into lines of at most `width`, keeping its own line breaks.
+
+    A longer word is not split, and empty text yields one empty line.
+    """
     lines: list[str] = []
     for paragraph in text.split("\n"):
         lines += _wrap_words(paragraph.split(" "), width)

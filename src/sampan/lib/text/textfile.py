@@ -25,7 +25,10 @@ class NotText(ValueError):
 
 
 def decode_text(content: bytes) -> str:
-    """Decode UTF-8 or UTF-16, dropping a byte order mark. Raises NotText."""
+    """Decode UTF-8 or UTF-16, dropping a byte order mark.
+
+    Raises NotText. Without a mark, a NUL in the first two bytes selects UTF-16.
+    """
     bom, encoding = next(
         (bom for bom in _BYTE_ORDER_MARKS if content.startswith(bom[0])), (b"", "utf-8")
     )

@@ -43,7 +43,10 @@ def make_environment(package: str) -> Environment:
 
 
 async def send_static(package: str, request: web.Request) -> web.Response:
-    """Serve `/static/{name}` from the package's or the shared files. Raises HTTPNotFound."""
+    """Serve `/static/{name}` from the package's or the shared files.
+
+    Raises HTTPNotFound. The response is cacheable for a week, and has the `nosniff` header.
+    """
     for file in _list_static(package):
         if file.name == request.match_info["name"]:
             headers = {"Cache-Control": f"public, max-age={_CACHE_MAX_AGE_S}"}
@@ -54,5 +57,6 @@ async def send_static(package: str, request: web.Request) -> web.Response:
 
 
 def _list_static(package: str) -> list[Traversable]:
+    """Return the package's and the shared static files, sorted by path."""
     directories = (resources.files(name) / "static" for name in (package, _SHARED_PACKAGE))
     return sorted((file for directory in directories for file in directory.iterdir()), key=str)

@@ -34,7 +34,11 @@ def open_session(
     buffer_bytes: int = PIECE_BYTES,
     trust_env: bool = False,
 ) -> aiohttp.ClientSession:
-    """Open a session that keeps no cookies and leaves bodies to `read_chunks`."""
+    """Open a session that keeps no cookies and leaves decompression to `read_chunks`.
+
+    By default it has no timeout, and sends `User-Agent: sampan` and `Accept-Encoding: gzip`. It
+    accepts response headers of up to 64 KiB each.
+    """
     return aiohttp.ClientSession(
         connector=connector,
         timeout=timeout or aiohttp.ClientTimeout(),

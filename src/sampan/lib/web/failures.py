@@ -37,7 +37,10 @@ def describe_failure(error: Any) -> str:
 
 
 def _describe_other(error: BaseException) -> str:
-    """Describe a request's error that has no special wording, as Go would where possible."""
+    """Describe a proxy, OS or hostname error as Go would; otherwise return its text or type.
+
+    Never includes a proxy's password.
+    """
     if isinstance(error, aiohttp.ClientHttpProxyError):  # its own text has the proxy's password
         return f"proxyconnect: {error.status} {error.message}"
     if isinstance(error, OSError):
@@ -48,6 +51,7 @@ def _describe_other(error: BaseException) -> str:
 
 
 def _describe_os_error(error: OSError) -> str:
+    """Return the errno's message in lower case, or the error's text if it has no errno."""
     if error.errno == errno.ECONNRESET:
         return "connection reset by peer"
     return os.strerror(error.errno).lower() if error.errno else str(error)

@@ -52,7 +52,10 @@ def read_proxies(environment: Mapping[str, str]) -> Proxies:
 
 
 def split_port(authority: str) -> tuple[str, str]:
-    """Split `host:port`; either part may be empty, and an IPv6 address loses its brackets."""
+    """Split `host:port`; either part may be empty, and an IPv6 address loses its brackets.
+
+    An IPv6 address without brackets has no port.
+    """
     if authority.startswith("["):
         host, _, rest = authority[1:].partition("]")
         return host, rest.removeprefix(":")
@@ -96,6 +99,7 @@ def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address |
 
 
 def _is_in_network(network: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    """Return whether the CIDR `network` contains the address; False if it is malformed."""
     try:
         return address in ipaddress.ip_network(network, strict=False)
     except ValueError:

@@ -89,7 +89,11 @@ class ManagerLeaveRefused(Unavailable):
 
 
 def make_leave_error(reachable: Mapping[str, bool]) -> ManagerLeaveRefused:
-    """Return the error for a manager leaving without force. `reachable` is empty if unknown."""
+    """Return the error for a manager leaving without force.
+
+    `reachable` has each manager's reachability, and is empty if unknown. The message warns if this
+    is the last manager, or if the remaining managers would have no quorum.
+    """
     reachable_count = sum(reachable.values())
     total = len(reachable)
     if total == reachable_count == 1:

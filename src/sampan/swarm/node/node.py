@@ -72,7 +72,11 @@ def _add_autolock(spec: SwarmSpec) -> SwarmSpec:
 
 
 def merge_forced_settings(request: InitRequest, stored: SwarmSpec) -> SwarmSpec:
-    """Merge a forced `init`'s settings into the swarm's, retaining its root CA and autolock."""
+    """Merge a forced `init`'s settings into the swarm's.
+
+    Of the CA settings, only the certificate expiry and the external CAs can change. Autolock can be
+    enabled, but not disabled.
+    """
     merged = merge_specs(request.Spec, stored)
     ca_config = replace(
         stored.CAConfig,
@@ -112,7 +116,11 @@ class SwarmNode:
         self._signer = ExternalSigner(lambda: files.tls if self._identity is not None else None)
 
     async def start(self) -> None:
-        """Resume the saved membership or join. Failures are logged and shown, never raised."""
+        """Resume the saved membership or join; a locked node waits for `unlock`.
+
+        Does not wait for the components to become ready. A SampanError is logged and shown in
+        `get_info`, not raised.
+        """
         self._startup_deadline = asyncio.get_running_loop().time() + WAIT_TIMEOUT_S
         try:
             state = await self._workers.run(self._files.load_state)
@@ -143,9 +151,11 @@ class SwarmNode:
     # --- joining and leaving
 
     async def init(self, request: InitRequest) -> str:
-        """Create a swarm and return the node's id. Raises AlreadyInSwarm, InvalidArgument.
+        """Create a swarm and return the node's id once the manager is usable.
 
-        With `ForceNewCluster`, an existing manager restarts as its swarm's only manager.
+        With `ForceNewCluster`, an existing manager restarts as its swarm's only manager, and the
+        request's settings are merged into the swarm's. Raises AlreadyInSwarm, InvalidArgument, or
+        Internal if the listener or the store fails to start.
         """
         async with self._lock:
             if self._identity is not None and not request.ForceNewCluster:
@@ -173,8 +183,8 @@ class SwarmNode:
     async def join(self, request: JoinRequest) -> None:
         """Join a swarm, waiting up to WAIT_TIMEOUT_S.
 
-        Raises AlreadyInSwarm, InvalidArgument or a manager's error. On timeout, raises
-        JoinStillPending and continues in the background.
+        Raises AlreadyInSwarm, InvalidArgument or a manager's error; a failed join leaves the node
+        inactive. On timeout, raises JoinStillPending and continues in the background.
         """
         async with self._lock:
             if self._identity is not None:
@@ -197,7 +207,8 @@ class SwarmNode:
     async def leave(self, *, force: bool) -> None:
         """Leave the swarm, and delete this node's tasks and membership files.
 
-        Raises NotInSwarm, or Unavailable for a manager or locked node without `force`.
+        A manager first tries to resign, and the departure is announced to the managers. Raises
+        NotInSwarm, or Unavailable for a manager or locked node without `force`.
         """
         async with self._lock:
             if self._identity is None:
@@ -217,7 +228,10 @@ class SwarmNode:
             log.info("left the swarm")
 
     async def unlock(self, key: str) -> None:
-        """Decrypt the keyring and resume the membership. Raises NotLocked, WrongUnlockKey."""
+        """Decrypt the keyring, resume the membership and wait up to WAIT_TIMEOUT_S for it.
+
+        Raises NotLocked, or the errors of `_resume`, such as WrongUnlockKey.
+        """
         async with self._lock:
             if not isinstance(self._error, SwarmLocked):
                 raise NotLocked
@@ -239,6 +253,7 @@ class SwarmNode:
         await store.apply(Update(new))
 
     def get_cluster(self) -> Cluster:
+        """Return the cluster record. Raises Unavailable unless this is a working manager."""
         return get_cluster(self.get_store())
 
     async def take_snapshot(self) -> None:
@@ -290,7 +305,11 @@ class SwarmNode:
         return is_manager and not any(state.leads for state in self.get_manager_states().values())
 
     def get_info(self) -> SwarmInfo:
-        """Return the swarm's part of /info, without the cluster."""
+        """Return the swarm's part of /info, without the cluster.
+
+        Includes the node's error and a manager's maintenance warnings. `ControlAvailable` is also
+        true for a manager that is still starting.
+        """
         if self._identity is None:
             return SwarmInfo()
         state = self._identity.state
@@ -311,6 +330,7 @@ class SwarmNode:
         return replace(info, ControlAvailable=is_manager, Warnings=warnings or None)
 
     def _get_local_state(self) -> str:
+        """Return a member's `LocalNodeState`: "locked", "error", "active" or "pending"."""
         if isinstance(self._error, SwarmLocked):
             return "locked"
         if self._error is not None or (self._member is not None and self._member.error):
@@ -322,6 +342,7 @@ class SwarmNode:
     async def _resolve_addresses(
         self, request: InitRequest | JoinRequest, remote: str = ""
     ) -> NodeAddresses:
+        """Resolve the request's addresses; the daemon's advertise address is the default."""
         if not request.AdvertiseAddr:
             request = replace(request, AdvertiseAddr=self._advertise)
         return await self._workers.run(
@@ -351,7 +372,10 @@ class SwarmNode:
         return state.node_id
 
     async def _rotate_to_external_root(self, root: str) -> None:
-        """Rotate a new swarm to an external CA's root; leave the swarm if that fails."""
+        """Rotate a new swarm to an external CA's root, and wait up to WAIT_TIMEOUT_S for it.
+
+        On a SampanError, leaves the swarm and raises the error.
+        """
         try:
             cluster = self.get_cluster()
             ca_config = replace(cluster.spec.CAConfig, SigningCACert=root)
@@ -365,7 +389,11 @@ class SwarmNode:
             raise
 
     async def _force_new_cluster(self, node_addresses: NodeAddresses) -> str:
-        """Restart this manager as the only one, with the data of its own etcd member."""
+        """Restart this manager as the only one, with its own etcd data; return the node's id.
+
+        Raises Unavailable if the node is not a manager. If the new address cannot be bound,
+        restarts at the previous address and raises Internal.
+        """
         identity = self._identity
         assert identity is not None
         if self._member is None or self._member.role != "manager" or identity.keyring is None:
@@ -391,7 +419,7 @@ class SwarmNode:
     async def _start_member(
         self, listener: socket | None, *, force_new_cluster: bool = False
     ) -> None:
-        """Start the member, and wait until a manager can be used. Raises Internal."""
+        """Start the member and wait until it is ready. Raises Internal on failure or timeout."""
         identity = self._identity
         assert identity is not None
         member = MemberRole(identity, self._factories, self._workers)

@@ -53,7 +53,10 @@ def resolve_addresses(
 def make_init_state(
     cluster: Cluster, node_addresses: NodeAddresses, availability: str
 ) -> tuple[MemberState, Keyring]:
-    """Return state and keyring of a swarm's first manager, signing its certificate."""
+    """Return the state and keyring of a swarm's first manager.
+
+    Generates its key, which determines the node id, its certificate and a data key.
+    """
     key = ca.generate_key().decode()
     csr = ca.make_csr(key.encode()).decode()
     node_id = derive_node_id(csr)
@@ -81,7 +84,10 @@ def make_init_state(
 
 
 def parse_remotes(request: JoinRequest) -> tuple[str, ...]:
-    """Check a request to join, and return its managers' addresses. Raises InvalidArgument."""
+    """Return the managers' addresses from a join request.
+
+    Raises InvalidArgument if there is none, or if an address or the join token is malformed.
+    """
     remotes = tuple(addresses.parse_remote(text) for text in request.RemoteAddrs or ())
     if not remotes:
         raise InvalidArgument("at least 1 RemoteAddr is required to join")
@@ -120,7 +126,10 @@ def make_single_manager_state(state: MemberState, node_addresses: NodeAddresses)
 def view_swarm_info(
     state: MemberState, tables: Tables | None, local_state: str, error: str
 ) -> SwarmInfo:
-    """Return the swarm section of /info, without the cluster. Only managers have `tables`."""
+    """Return the swarm section of /info, without the cluster.
+
+    Without `tables` (on a worker), the node and manager counts are 0.
+    """
     nodes = tables.all(Node) if tables else ()
     return SwarmInfo(
         NodeID=state.node_id,

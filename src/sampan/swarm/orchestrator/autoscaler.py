@@ -46,7 +46,10 @@ class Autoscaler(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:
-        """Plan the metering of the service's tasks, and the replicas that their load calls for."""
+        """Plan the metering of the service's tasks, and the replicas that their load calls for.
+
+        Requeues the key after SAMPLE_INTERVAL_NS. Does nothing if the service does not autoscale.
+        """
         service = self.tables.find(Service, key)
         scaling = find_scaling(service.spec) if service else None
         if service is None or scaling is None:
@@ -67,7 +70,10 @@ class Autoscaler(Reconciler[str]):
 
 
 def describe_loads(service: Service, tables: Tables) -> str | None:
-    """Describe the service's measured and target loads; None if it does not autoscale."""
+    """Describe the service's measured and target loads; None if it does not autoscale.
+
+    Returns "not yet measured for all tasks" while a load is missing.
+    """
     if (scaling := find_scaling(service.spec)) is None:
         return None
     if not (loads := _collect_loads(scaling, tables.list_service_tasks(service.id))):
@@ -76,6 +82,7 @@ def describe_loads(service: Service, tables: Tables) -> str | None:
 
 
 def _get_loads(task: Task) -> tuple[int | None, int | None]:
+    """Return the task's CPU load and its connections per second."""
     return task.status.cpu, task.status.requests
 
 

@@ -22,7 +22,11 @@ SpreadPath = tuple[str, ...]
 
 
 def choose_moves(service: Service, tables: Tables, nodes: Iterable[Node]) -> Iterator[Task]:
-    """Yield the tasks that should move, most useful first. `nodes` are the possible targets."""
+    """Yield the tasks that should move, most useful first.
+
+    `nodes` are the possible targets. Considers only serving tasks that are not moving yet. Each
+    choice assumes that the earlier moves were made.
+    """
     node_set = NodeSet()
     for node in tables.all(Node):
         node_set.put_node(node, tables.list_node_tasks(node.id))
@@ -55,7 +59,8 @@ def _find_best_move(
 ) -> tuple[Task, str] | None:
     """Return the most beneficial move as (task, target node id), or None.
 
-    Ties prefer the fullest source, the emptiest target and the youngest task.
+    The gain must be at least 2, and the target must pass the task's scheduler filters. Ties prefer
+    the fullest source, the emptiest target and the youngest task.
     """
     best: tuple[tuple[int, int, int, int, str], Task, str] | None = None
     for task in tasks:
@@ -79,6 +84,7 @@ def _list_levels(service: Service, node: Node) -> SpreadPath:
 
 
 def _list_prefixes(levels: SpreadPath) -> Iterator[SpreadPath]:
+    """Yield the non-empty prefixes of the path, shortest first."""
     return (levels[: depth + 1] for depth in range(len(levels)))
 
 

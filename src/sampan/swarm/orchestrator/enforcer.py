@@ -40,7 +40,11 @@ class ConstraintEnforcer(Reconciler[str]):
         return (item.id,) if affects_placement(event) else ()
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:
-        """Plan the rejection of the node's tasks that violate constraints or exceed resources."""
+        """Plan the rejection of the node's tasks that violate constraints or exceed resources.
+
+        Older tasks get the resources first. Skips a drained node, and ignores resources until the
+        node has reported them.
+        """
         node = self.tables.find(Node, key)
         if node is None or node.spec.Availability == DRAIN:
             return

@@ -49,7 +49,10 @@ class GlobalServices(SlotOrchestrator[Key]):
         return 0 if key[1] == ALL_NODES else 1  # separate ranks: both can touch the same tasks
 
     def plan(self, key: Key) -> Iterable[ChangeGroup]:
-        """Plan a global service's tasks on one node or on all, and request updates if needed."""
+        """Plan a global service's tasks on one node or on all, and request updates if needed.
+
+        If a single node has an outdated task, enqueues the key for all nodes to request the update.
+        """
         service_id, node_id = key
         service = self.tables.find(Service, service_id)
         if service is None or get_mode(service.spec) != Mode.GLOBAL:
@@ -80,7 +83,11 @@ class GlobalServices(SlotOrchestrator[Key]):
         return node_ids
 
     def _plan_node(self, service: Service, node_id: str, retained: Slot) -> Iterable[ChangeGroup]:
-        """Plan the service's task on one node, and append updatable tasks to `retained`."""
+        """Plan the service's task on one node, and append updatable tasks to `retained`.
+
+        Removes the tasks of a removed node, shuts down those on an unusable or ineligible node, and
+        skips a paused node. Creates a task if the node is ready and its slot is unoccupied.
+        """
         node = self.tables.find(Node, node_id)
         tasks = self.tables.list_slot_tasks((service.id, 0, node_id))
         if node is None:

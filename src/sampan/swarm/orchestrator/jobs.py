@@ -58,7 +58,11 @@ class Jobs(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:
-        """Plan the tasks of the job's current iteration, and retire those of earlier ones."""
+        """Plan the tasks of the job's current iteration, and retire those of earlier ones.
+
+        Tasks of runs retained as history are shut down; older tasks are removed. Plans nothing
+        before a scheduled job's first run.
+        """
         service = self.tables.find(Service, key)
         if service is None or not is_job(service):
             return []
@@ -81,7 +85,10 @@ class Jobs(Reconciler[str]):
         return groups
 
     def _count_kept_runs(self, service: Service) -> int:
-        """Return how many earlier runs are kept; none for a job without a schedule."""
+        """Return how many earlier runs are kept: the task history limit minus one.
+
+        A negative limit keeps all runs. A job without a schedule keeps none.
+        """
         if not is_scheduled(service):
             return 0
         limit = get_history_limit(self.tables)

@@ -87,13 +87,17 @@ def is_job(service: Service) -> bool:
 
 
 def get_replicas(spec: ServiceSpec) -> int:
+    """Return the replica count; 1 if it is unset or the mode is not replicated."""
     replicated = spec.Mode.Replicated
     replicas = replicated.Replicas if replicated else None
     return 1 if replicas is None else replicas
 
 
 def get_job_counts(spec: ServiceSpec) -> tuple[int, int]:
-    """Return how many tasks of a job may run at once, and how many must complete in all."""
+    """Return how many tasks of a job may run at once, and how many must complete in all.
+
+    MaxConcurrent defaults to 1, and 0 means all. TotalCompletions defaults to MaxConcurrent.
+    """
     job = spec.Mode.ReplicatedJob
     max_concurrent = job.MaxConcurrent if job else None
     total = job.TotalCompletions if job else None
@@ -133,6 +137,7 @@ def get_placement(spec: TaskSpec) -> PlacementRules:
 
 
 def list_spread_labels(spec: TaskSpec) -> list[str]:
+    """Return the spread descriptors of the placement preferences, such as "node.labels.zone"."""
     return [
         preference.Spread.SpreadDescriptor
         for preference in get_placement(spec).Preferences or ()
@@ -150,6 +155,7 @@ def list_ports(spec: ServiceSpec) -> list[PortConfig]:
 
 
 def get_endpoint_mode(spec: ServiceSpec) -> str:
+    """Return "vip" (the default) or "dnsrr"."""
     return (spec.EndpointSpec.Mode if spec.EndpointSpec else "") or "vip"
 
 

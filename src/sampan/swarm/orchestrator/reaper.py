@@ -83,7 +83,11 @@ class TaskReaper(Reconciler[str]):
 
 
 def _can_delete(task: Task) -> bool:
-    """Return whether the task is needed neither on a node nor as history."""
+    """Return whether the task is needed neither on a node nor as history.
+
+    That is a terminated network attachment, a task that was shut down before its assignment, or a
+    task in desired state remove that is no longer on its node.
+    """
     if not task.service_id:  # a standalone container's network attachment
         return has_task_terminated(task)
     if task.desired_state >= TaskState.SHUTDOWN and task.status.state < TaskState.ASSIGNED:
@@ -107,7 +111,11 @@ class HistoryReaper(Reconciler[SlotKey]):
         return (get_slot_key(item),) if is_relevant else ()
 
     def plan(self, key: SlotKey) -> Iterable[ChangeGroup]:
-        """Plan the deletion of the slot's oldest finished tasks beyond the history limit."""
+        """Plan the deletion of the slot's oldest finished tasks beyond the history limit.
+
+        The limit counts unfinished tasks too, and is at least one more than the restart attempts.
+        For a job, only the current iteration is considered.
+        """
         service = self.tables.find(Service, key[0])
         limit = get_history_limit(self.tables)
         if service is None or limit < 0:
@@ -164,7 +172,11 @@ class OrphanReaper(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:
-        """Plan to orphan the node's tasks if it was removed or has been down for long."""
+        """Plan to orphan the node's tasks if it was removed or has been down for 24 hours.
+
+        Requeues a down node for that deadline. If the time at which it went down is in the future,
+        rewrites the node to restart the wait.
+        """
         node = self.tables.find(Node, key)
         message = NODE_DELETED_MESSAGE
         if node is not None:

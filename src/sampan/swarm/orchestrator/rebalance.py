@@ -82,7 +82,11 @@ def list_target_nodes(tables: Tables) -> list[Node]:
 
 
 def find_move_blocker(service: Service, tables: Tables) -> str:
-    """Return why the service's tasks can't be moved now, or "" if they can."""
+    """Return why the service's tasks can't be moved now, or "" if they can.
+
+    The service must be replicated, have no running or paused update and no moving task, and run
+    exactly its replica count.
+    """
     if (mode := get_mode(service.spec)) != Mode.REPLICATED:
         return f"its mode is {mode}, not replicated"
     if service.update_state in IN_PROGRESS_STATES | PAUSED_STATES:

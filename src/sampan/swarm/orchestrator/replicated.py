@@ -42,6 +42,7 @@ def list_free_slots(used: Mapping[int, object], count: int) -> Iterator[int]:
 
 
 def _is_running(slot: Slot) -> bool:
+    """Return whether any task of the slot is running."""
     return any(task.status.state == TaskState.RUNNING for task in slot)
 
 
@@ -63,7 +64,10 @@ class ReplicatedServices(SlotOrchestrator[str]):
         return (item.service_id,) if event.action == StoreAction.REMOVED or is_newly_moving else ()
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:
-        """Plan new and removed tasks to match the replica count, and request updates if needed."""
+        """Plan new and removed tasks to match the replica count, and request updates if needed.
+
+        The history of surplus and unoccupied slots is removed too.
+        """
         service = self.tables.find(Service, key)
         if service is None or get_mode(service.spec) != Mode.REPLICATED:
             return

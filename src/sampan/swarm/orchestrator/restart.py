@@ -37,7 +37,11 @@ from sampan.swarm.volume_moves import has_moving_volumes
 
 
 def may_restart(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = False) -> bool:
-    """Return whether the task's restart policy gives it a successor. `slot` is its history."""
+    """Return whether the task's restart policy gives it a successor.
+
+    `slot` is its history. Attempts are counted within the policy's window, for the task's spec
+    version and job iteration. With `job`, a completed task is never restarted.
+    """
     policy = get_restart_policy(task.spec)
     if policy.condition == Condition.NONE:
         return False
@@ -65,7 +69,10 @@ def may_restart(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = Fa
 
 
 def list_occupants(service: Service, slot: Sequence[Task], now_ns: int) -> list[Task]:
-    """Return the tasks that occupy a slot: the desired tasks, or the last if not restarted."""
+    """Return the tasks that occupy a slot: the desired tasks, or the last if not restarted.
+
+    During a rollback, only desired tasks occupy a slot.
+    """
     desired_tasks = [task for task in slot if is_desired(task)]
     if desired_tasks:
         return desired_tasks
@@ -107,8 +114,10 @@ class Restarter(Reconciler[str]):
     def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan the task's shutdown and, if its restart policy allows it, a successor.
 
-        Registers the successor's start delay with the starter. A task that failed before it was
-        started is requeued until its own delay has passed.
+        Registers the successor's start delay with the starter; a drained node causes no delay. A
+        task that failed before it was started is requeued until its own delay has passed. A
+        superseded task gets no successor. Skips completed job tasks, and global tasks on unusable
+        nodes.
         """
         task = self.tables.find(Task, key)
         service = self.tables.find(Service, task.service_id) if task else None

@@ -46,7 +46,10 @@ StatusTransition = Callable[[Service, int], Service | None]
 
 
 def _with_status(service: Service, now_ns: int, state: str, message: str) -> Service:
-    """Return a copy of the service with this update status, preserving its start time."""
+    """Return a copy of the service with this update status, preserving its start time.
+
+    Sets the completion time for a completed update or rollback.
+    """
     old = service.update_status
     is_completed = state in {"completed", "rollback_completed"}
     status = UpdateStatus(
@@ -84,7 +87,11 @@ def mark_paused(service: Service, now_ns: int, *, task_id: str) -> Service | Non
 
 
 def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service | None:
-    """Return the service reverted to its previous spec and version; paused if it has none."""
+    """Return the service reverted to its previous spec and version; paused if it has none.
+
+    Also reverts the registry credentials and clears the previous spec. An autoscaled replica count
+    is retained.
+    """
     if service.previous_spec is None:
         return mark_paused(service, now_ns, task_id=task_id)
     message = f"update rolled back due to failure or early termination of task {task_id}"
@@ -111,6 +118,10 @@ class RollingUpdate:
         service: Service,
         slots: Sequence[Slot],
     ) -> None:
+        """Select the outdated slots, and adopt the pending tasks of an update in progress.
+
+        A service that is rolling back uses its RollbackConfig instead of its UpdateConfig.
+        """
         self.service = service
         self.dirty: list[Slot] = []
         self.task: asyncio.Task[None] | None = None  # the asyncio task that runs this update
@@ -151,7 +162,10 @@ class RollingUpdate:
             self._count_failure(task)
 
     async def run(self) -> bool:
-        """Replace dirty slots and monitor new tasks; return False if stopped by failures."""
+        """Replace dirty slots and monitor new tasks; return False if stopped by failures.
+
+        The final monitor period is skipped if the failure action is `continue`.
+        """
         async with TaskGroup() as self._group:
             slots = iter(self.dirty)
             async with TaskGroup() as workers:
@@ -242,7 +256,11 @@ class RollingUpdate:
                 return
 
     async def _replace(self, slot: Slot) -> None:
-        """Replace the slot's task with an up-to-date task, and wait until it runs or fails."""
+        """Replace the slot's task with an up-to-date task, and wait until it runs or fails.
+
+        Only waits if the slot's task was adopted. With start-first order, a move or moving volumes,
+        the old task keeps running at first, and is shut down here only if the successor has run.
+        """
         first = find_pending_successor(slot) or slot[0]
         if first.id in self._start_events:
             await self._start_events[first.id].wait()
@@ -270,8 +288,9 @@ class RollingUpdate:
     def _plan_slot(self, slot: Slot, successor: Task, starts_first: bool) -> list[Change]:
         """Plan the successor's creation and the old tasks' shutdown.
 
-        With `starts_first`, one old task keeps serving. No successor is created if the slot already
-        has an up-to-date task or no longer exists.
+        With `starts_first`, one old task keeps serving. If the slot already has an up-to-date task,
+        only the other tasks are shut down. Plans nothing if the slot no longer exists or has an
+        up-to-date pending successor.
         """
         current = [task for task in self._list_slot(slot[0]) if is_desired(task)]
         pending = find_pending_successor(current)
@@ -342,7 +361,8 @@ def _choose_serving(tasks: Slot) -> Task:
 
 
 def compute_monitor_ns(policy: Rollout) -> int:
-    """Return how long new tasks are monitored: longer than the delay, which would hide failures."""
+    """Return the monitor period, extended to the delay plus 1 s unless it exceeds the delay."""
+    # A longer delay would hide failures.
     if policy.delay_ns >= policy.monitor_ns:
         return policy.delay_ns + NANOS
     return policy.monitor_ns

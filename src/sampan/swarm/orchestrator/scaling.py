@@ -63,7 +63,7 @@ def compute_replicas(scaling: Scaling, count: int, loads: Loads) -> tuple[int, s
 
 
 def describe_load(scaling: Scaling, unit: str, loads: Sequence[int]) -> str:
-    """Format the tasks' mean load and the target for one unit."""
+    """Format the mean load and the target, as in "80% of one CPU per task, target 50"."""
     unit_label = "% of the CPU limit" if unit == CPU and scaling.has_cpu_limit else unit
     return f"{sum(loads) / len(loads):.0f}{unit_label} per task, target {scaling.targets[unit]}"
 
@@ -71,7 +71,11 @@ def describe_load(scaling: Scaling, unit: str, loads: Sequence[int]) -> str:
 def decide_replicas(
     scaling: Scaling, count: int, loads: Loads, status: ScalingStatus, now_ns: int
 ) -> tuple[int, ScalingStatus]:
-    """Return the new replica count and status. Without loads, only the bounds apply."""
+    """Return the new replica count and status.
+
+    A count outside the bounds is clamped immediately. Otherwise nothing changes without loads, or
+    within STABILIZATION_NS of the last change.
+    """
     bounded = scaling.clamp(count)
     if bounded != count:
         reason = f"the replica count must be between {scaling.least} and {scaling.most}"

@@ -36,7 +36,11 @@ class ScheduledJobs(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:
-        """Plan the job's next run when it is due; skip or delay it if the last still runs."""
+        """Plan the job's next run if it is due; otherwise requeue the key for the due time.
+
+        If the last run is still active, the overlap policy decides whether to replace it, wait for
+        it, or record the new run as skipped.
+        """
         service = self.tables.find(Service, key)
         schedule = find_schedule(service.spec) if service else None
         if service is None or schedule is None or (job := service.job) is None:
@@ -56,7 +60,7 @@ class ScheduledJobs(Reconciler[str]):
         return [[Update(replace(service, job=begin_run(job, now_ns)))]]
 
     def _is_running(self, service: Service, job: JobStatus) -> bool:
-        """Return whether tasks of the last run are active or not yet created."""
+        """Return whether the last run has unfinished tasks, or only some of its slots exist."""
         run_tasks = [
             t
             for t in self.tables.list_service_tasks(service.id)
@@ -79,7 +83,9 @@ class ScheduledJobs(Reconciler[str]):
 def find_next_due(schedule: CronSchedule, job: JobStatus, now_ns: int) -> int | None:
     """Return when the job is due next, or None if the schedule never matches again.
 
-    Older managers record only `last_execution_ns`.
+    The result is in the past for a missed run, and is corrected if the clock was set back. Counts
+    from the later of `considered_ns` and `last_execution_ns`; older managers record only the
+    latter.
     """
     is_future_execution = job.considered_ns and is_in_future(job.last_execution_ns, now_ns)
     since_ns = (

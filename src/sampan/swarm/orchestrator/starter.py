@@ -91,7 +91,11 @@ class TaskStarter(Reconciler[str]):
         return now_ns - self._created_ns.setdefault(task.id, now_ns - age_ns)
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:
-        """Plan to start the waiting task once its delay is over and its predecessors are gone."""
+        """Plan to start the waiting task once its delay is over and its predecessors are gone.
+
+        Requeues the key while it waits, and plans the shutdown of predecessors that hold moving
+        volumes. A job's task gets the desired state complete instead of running.
+        """
         task = self.tables.find(Task, key)
         if task is None or not _is_waiting(task):
             return []

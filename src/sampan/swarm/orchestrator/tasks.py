@@ -70,7 +70,10 @@ def make_task(
 
 
 def make_successor(service: Service, now_ns: int, old: Task, predecessors: Iterable[Task]) -> Task:
-    """Return a new task for the slot (or node) of `old`, in desired state ready."""
+    """Return a new task for the slot of `old`, in desired state ready.
+
+    Only a global task (slot 0) stays bound to the node of `old`.
+    """
     node_id = "" if old.slot else old.node_id
     ready = TaskState.READY
     return make_task(
@@ -90,6 +93,7 @@ def _derive_id(service: Service, slot: int, node_id: str, predecessors: Iterable
 
 
 def get_iteration(service: Service) -> int:
+    """Return the job's current iteration, or 0 if the service has no job status."""
     return service.job.iteration if service.job else 0
 
 
@@ -109,6 +113,7 @@ def is_serving(task: Task) -> bool:
 
 
 def plan_shutdown(tasks: Iterable[Task]) -> list[Change]:
+    """Return the changes that set the tasks' desired state to shutdown, where it is lower."""
     return [change for task in tasks for change in plan_desired_state(task, TaskState.SHUTDOWN)]
 
 
@@ -120,13 +125,13 @@ def plan_desired_state(task: Task, state: TaskState) -> list[Change]:
 
 
 def advance_task(task: Task, state: TaskState, now_ns: int, message: str, err: str = "") -> Task:
-    """Return a copy of the task with a new observed state."""
+    """Return a copy of the task with a new observed state; the transition is not checked."""
     status = replace(task.status, state=state, timestamp_ns=now_ns, message=message, err=err)
     return replace(task, status=status)
 
 
 def is_available(node: Node) -> bool:
-    """Return whether the node accepts new tasks."""
+    """Return whether the node accepts new tasks: it is ready and its availability is active."""
     return node.status.state == NodeState.READY and node.spec.Availability in {"", "active"}
 
 
@@ -144,7 +149,11 @@ def can_run_on(spec: TaskSpec, node: Node) -> bool:
 
 
 def affects_placement(event: StoreEvent) -> bool:
-    """Return whether a node's event may change which tasks may run there."""
+    """Return whether a node's event may change which tasks may run there.
+
+    True for all events except updates that leave spec, role, state, address and description
+    unchanged.
+    """
     old = event.old
     new = event.item
     if not (
@@ -165,7 +174,11 @@ def sort_by_age(tasks: Iterable[Task]) -> list[Task]:
 
 
 def is_dirty(service: Service, task: Task, tables: Tables) -> bool:
-    """Return whether the task must be replaced: it is outdated or marked to move."""
+    """Return whether the task must be replaced: it is outdated or marked to move.
+
+    A task of another spec version is outdated only if its task template or endpoint differs.
+    Changed constraints that its node still meets do not count.
+    """
     if task.moves:
         return True
     if service.spec_version and task.spec_version == service.spec_version:
@@ -185,7 +198,10 @@ def find_pending_successor(slot: Iterable[Task]) -> Task | None:
 
 
 def is_slot_dirty(service: Service, slot: Slot, tables: Tables) -> bool:
-    """Return whether the slot needs an update: its task is out of date, or it has several."""
+    """Return whether the slot needs an update: its task is out of date, or it has several.
+
+    If a successor is waiting for moving volumes, only that successor is checked.
+    """
     successor = find_pending_successor(slot)
     if successor is not None:
         return is_dirty(service, successor, tables)
@@ -201,6 +217,7 @@ def _differs_in_met_constraints(desired_spec: TaskSpec, task: Task, tables: Tabl
 
 
 def _strip_constraints(spec: TaskSpec) -> TaskSpec:
+    """Return the spec without constraints; a placement that is then empty becomes None."""
     rules = replace(get_placement(spec), Constraints=None)
     empty = rules == PlacementRules()
     return replace(spec, Placement=None if empty else rules)
@@ -215,7 +232,7 @@ def _matches_endpoint(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:
 
 
 def is_same_port(requested: PortConfig, assigned: PortConfig) -> bool:
-    """Return whether `assigned` satisfies `requested`; published port 0 matches any."""
+    """Return whether ports, protocol and publish mode match; published port 0 matches any."""
     return (
         requested.PublishedPort in {0, assigned.PublishedPort}
         and requested.TargetPort == assigned.TargetPort

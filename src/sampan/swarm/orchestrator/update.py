@@ -57,7 +57,12 @@ class Updates:
         self._wake = asyncio.Event()
 
     def request_update(self, service: Service, slots: Sequence[Slot]) -> None:
-        """Start, replace or cancel the service's update. `slots` are all its remaining slots."""
+        """Start, replace or cancel the service's update.
+
+        `slots` are all its remaining slots. A running update for the same spec continues; otherwise
+        a paused status cancels the update. Does nothing if no update is in progress and no slot is
+        dirty. `run` starts the update later.
+        """
         state = service.update_state
         running = self._running.get(service.id)
         if running is not None and running.is_for(service):
@@ -99,6 +104,7 @@ class Updates:
             self._cancel(item.id)
 
     def _cancel(self, service_id: str) -> None:
+        """Drop the service's pending request and cancel its running update, without waiting."""
         self._requests.pop(service_id, None)
         running = self._running.pop(service_id, None)
         if running is not None and running.task is not None:

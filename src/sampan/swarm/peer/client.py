@@ -80,7 +80,11 @@ class PeerClient:
         *,
         timeout_s: float | None = None,
     ) -> Reply:
-        """Call one manager. Raises NodeUnreachable, or the error that the manager reports."""
+        """Call one manager and return its decoded reply; a `bytes` reply is returned as is.
+
+        `timeout_s` overrides the method's timeout. Raises NodeUnreachable, also for a timeout or a
+        malformed reply, or the error that the manager reports.
+        """
         try:
             async with (
                 asyncio.timeout(timeout_s or method.timeout_s),
@@ -145,7 +149,8 @@ class PeerClient:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Yield the response, whatever its status, from a manager or the node with id `server`.
 
-        Raises NodeUnreachable, also when nothing arrives for `read_timeout_s`.
+        Sends `body` as JSON. Raises NodeUnreachable, also after `aclose`, when nothing arrives for
+        `read_timeout_s`, and for an OSError or timeout within the block.
         """
         if self._closed:
             raise NodeUnreachable(address, "the client is closed")
@@ -185,7 +190,10 @@ class ManagerCaller(Struct, frozen=True):
     async def call(
         self, method: PeerMethod[RequestBody, Reply], request_body: RequestBody
     ) -> Reply:
-        """Call the first manager that can be reached. Raises NoManager, or that manager's error."""
+        """Call the first manager that can be reached, and prefer it from now on.
+
+        Raises NoManager if none can be reached, or the error that the manager reports.
+        """
         failure: NodeUnreachable | None = None
         for address in self.managers.list_in_order():
             try:

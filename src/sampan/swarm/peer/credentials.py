@@ -41,6 +41,7 @@ class NodeCredentials:
         connection.context = self._current_server
 
     def _make_context(self, purpose: int) -> ssl.SSLContext:
+        """Build a TLS 1.3 context from the files; a server's client certificates are optional."""
         context = ssl.SSLContext(purpose)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.load_verify_locations(self.files.ca)

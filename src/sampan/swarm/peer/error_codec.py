@@ -31,7 +31,10 @@ class PeerErrorBody(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode(error: SampanError) -> tuple[int, bytes]:
-    """Return the HTTP status and the body that report an error to another node."""
+    """Return the HTTP status and the body that report an error to another node.
+
+    The body has only the kind and the message, not the hint.
+    """
     matching = (kind for kind, (error_class, _) in _KINDS.items() if isinstance(error, error_class))
     kind = next(matching, "Internal")
     _, status = _KINDS[kind]
@@ -39,7 +42,10 @@ def encode(error: SampanError) -> tuple[int, bytes]:
 
 
 def decode(body: bytes) -> SampanError:
-    """Return the error that another node's answer reports."""
+    """Return the error that another node reports; Internal for an unknown kind or a bad body.
+
+    NoQuorum and OutOfDate get their default messages.
+    """
     try:
         fault = msgspec.json.decode(body, type=PeerErrorBody)
     except msgspec.DecodeError:

@@ -48,6 +48,7 @@ class PeerCall:
 
     @property
     def node_id(self) -> str:
+        """Return the caller's node id. The caller must be authenticated."""
         assert self.identity is not None
         return self.identity.node_id
 
@@ -57,7 +58,10 @@ class PeerCall:
         return self.request.remote or ""
 
     async def read_body(self, body_type: type[Body]) -> Body:
-        """Read and decode the JSON body. Raises InvalidArgument, also if it is too large."""
+        """Read and decode the JSON body, of at most 64 MiB (64 KiB for an anonymous caller).
+
+        Raises InvalidArgument if it is malformed or too large.
+        """
         max_bytes = MAX_ANONYMOUS_BODY_BYTES if self.identity is None else MAX_BODY_BYTES
         try:
             content = await self.request.clone(client_max_size=max_bytes).read()
@@ -69,6 +73,7 @@ class PeerCall:
             raise InvalidArgument(f"malformed request: {error}") from error
 
     def respond(self, value: Any = None) -> web.Response:  # any msgspec value
+        """Return a 200 response with the value as JSON."""
         return web.Response(body=msgspec.json.encode(value), content_type="application/json")
 
     async def respond_stream(
@@ -148,7 +153,11 @@ class PeerServer:
     def _wrap_handler(
         self, route: PeerRoute
     ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-        """Wrap the route's handler with authorization, and turn its errors into responses."""
+        """Wrap the route's handler with authorization, and turn its errors into responses.
+
+        A disconnect yields status 499. An unexpected exception is logged and reported as Internal.
+        Running calls are tracked so that `close` can cancel them.
+        """
 
         async def handle(request: web.Request) -> web.StreamResponse:
             task = asyncio.current_task()
@@ -173,7 +182,11 @@ class PeerServer:
         return handle
 
     def _authorize(self, certificate: bytes | None, route: PeerRoute) -> NodeSubject | None:
-        """Return the caller's identity if it may use the route. Raises Unauthenticated, Denied."""
+        """Return the caller's identity if it may use the route.
+
+        A non-member gets None on an ANYONE route, and Unauthenticated on any other. Raises Denied
+        if the caller's role is not allowed.
+        """
         identity = None if certificate is None else self._admit(read_identity(certificate))
         if not route.roles:
             return identity
@@ -185,7 +198,7 @@ class PeerServer:
 
 
 def _read_certificate(request: web.Request) -> bytes | None:
-    """Return the caller's certificate as PEM; the handshake has checked its chain."""
+    """Return the caller's certificate as PEM, or None; the handshake has checked its chain."""
     connection = request.transport.get_extra_info("ssl_object") if request.transport else None
     encoded = connection.getpeercert(binary_form=True) if connection else None
     return ssl.DER_cert_to_PEM_cert(encoded).encode() if encoded else None

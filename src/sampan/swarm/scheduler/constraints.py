@@ -29,6 +29,7 @@ class Constraint(Struct, frozen=True):
     value: str
 
     def is_met_by(self, actual: str) -> bool:
+        """Return whether `actual` satisfies the comparison, ignoring case."""
         return (self.value.casefold() == actual.casefold()) == self.equal
 
 
@@ -38,6 +39,7 @@ def parse(expressions: Iterable[str]) -> list[Constraint]:
 
 
 def _parse_one(text: str) -> Constraint:
+    """Parse `key == value` or `key != value`. Raises InvalidArgument."""
     for operator in OPERATORS:
         if operator not in text:
             continue
@@ -64,6 +66,10 @@ def are_all_met(parsed: Iterable[Constraint], node: Node) -> bool:
 
 
 def _is_met(constraint: Constraint, node: Node) -> bool:
+    """Return whether the node meets the constraint; False for an unknown key.
+
+    A missing label compares as "". `node.ip` also accepts a subnet.
+    """
     key = constraint.key.casefold()
     if key == "node.ip":
         return _is_address_allowed(constraint, node.status.addr)

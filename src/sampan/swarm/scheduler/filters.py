@@ -32,11 +32,12 @@ class FilterPipeline:
         self.checks = 0
 
     def fits(self, info: NodeInfo) -> bool:
+        """Return whether the node passes all filters, and count the call in `checks`."""
         self.checks += 1
         return not self._find_reason(info)
 
     def explain(self, infos: Iterable[NodeInfo]) -> str:
-        """Return why none of these nodes fits, most frequent reason first."""
+        """Return "no suitable node (REASON; ...)" for these nodes, most frequent reason first."""
         counts = Counter(map(self._find_reason, infos))
         ranked = sorted(
             (reason for reason, _ in self._filters if counts[reason]),
@@ -100,6 +101,7 @@ def _has_plugins(info: NodeInfo, required: Iterable[NodePlugin]) -> bool:
 
 
 def _list_required_plugins(task: Task, networks: Iterable[Network]) -> Iterator[NodePlugin]:
+    """Yield the task's volume, network and log drivers, except `local` and `none`."""
     container = task.spec.ContainerSpec
     for mount in (container.Mounts or ()) if container else ():
         options = mount.VolumeOptions

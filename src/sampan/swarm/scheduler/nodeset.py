@@ -71,11 +71,13 @@ class NodeInfo:
         self._count_task(task, 1)
 
     def drop(self, task_id: str) -> None:
+        """Remove the task and release its resources and ports; ignore an unknown id."""
         if (task := self.tasks.pop(task_id, None)) is not None:
             self.named_resources.difference_update(list_named_resources(task.generic_resources))
             self._count_task(task, -1)
 
     def _count_task(self, task: Task, delta: int) -> None:
+        """Count (`delta` 1) or uncount (-1) the task's resources, ports and, if desired, load."""
         self.free.subtract(Amounts.from_task(task), delta)
         for port in list_fixed_host_ports(task):
             _adjust_count(self.ports, port, delta)
@@ -84,6 +86,7 @@ class NodeInfo:
             _adjust_count(self.by_service, task.service_id, delta)
 
     def record_failure(self, version: ServiceVersion, time_ns: int) -> None:
+        """Record a failure of this service version, and forget its expired failures."""
         recent = self._list_recent_failures(version, time_ns)
         self.failures[version] = [*recent, time_ns]
 
@@ -126,6 +129,7 @@ class NodeSet:
                 self.put_task(task)
 
     def drop_node(self, node_id: str) -> None:
+        """Remove the node with its tasks and failures; ignore an unknown id."""
         info = self._infos.pop(node_id, None)
         if info is None:
             return
@@ -136,6 +140,7 @@ class NodeSet:
             self._remove_from_index(self._failing, version, node_id)
 
     def put_task(self, task: Task) -> None:
+        """Add or replace the task on its node; do nothing if the node is unknown."""
         info = self._infos.get(task.node_id)
         if info is not None:
             previous_load = info.active
@@ -143,6 +148,7 @@ class NodeSet:
             self._reindex(info, previous_load, task.service_id)
 
     def drop_task(self, task: Task) -> None:
+        """Remove the task from its node; do nothing if either is unknown."""
         info = self._infos.get(task.node_id)
         if info is not None:
             previous_load = info.active
@@ -150,6 +156,7 @@ class NodeSet:
             self._reindex(info, previous_load, task.service_id)
 
     def record_failure(self, task: Task, time_ns: int) -> None:
+        """Record a failure of the task's service version on its node, if the node is known."""
         info = self._infos.get(task.node_id)
         if info is not None:
             version = (task.service_id, task.spec_version)

@@ -24,6 +24,7 @@ class Amounts(Struct):
 
     @classmethod
     def from_spec(cls, spec: ResourceAmounts | None) -> Self:
+        """Return the spec's amounts, each named resource counting as 1; all zero for None."""
         if spec is None:
             return cls()
         kinds: dict[str, int] = {}
@@ -67,7 +68,10 @@ def assign_resources(
     available: Iterable[NamedResourceKey],
     in_use: Iterable[NamedResourceKey],
 ) -> tuple[GenericResource, ...]:
-    """Choose a task's generic resources among those not `in_use`; there must be enough."""
+    """Choose a task's generic resources among those not `in_use`; there must be enough.
+
+    A kind without named units in `available` is assigned as a discrete count.
+    """
     units = list(available)
     used = set(in_use)
     assigned: list[GenericResource] = []

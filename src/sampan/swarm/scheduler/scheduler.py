@@ -53,7 +53,10 @@ class Scheduler(Reconciler[SchedulingKey]):
         return list(self._waiting)
 
     def list_affected_keys(self, event: StoreEvent) -> Iterable[SchedulingKey]:
-        """Update the view of the nodes for a store event, and return the keys to plan again."""
+        """Update the view of the nodes for a store event, and return the keys to plan again.
+
+        Any volume event returns all waiting keys.
+        """
         if isinstance(event.item, Node):
             return self._handle_node_event(event, event.item)
         if isinstance(event.item, Volume):
@@ -64,7 +67,11 @@ class Scheduler(Reconciler[SchedulingKey]):
         return ()
 
     def plan(self, key: SchedulingKey) -> Iterable[ChangeGroup]:
-        """Assign the key's pending tasks to nodes, or confirm a task's preassigned node."""
+        """Assign the key's pending tasks to nodes, or confirm a task's preassigned node.
+
+        Reserves their resources. A task that fits nowhere gets the reason in its status. Forgets a
+        key without pending tasks.
+        """
         self._last_attempt_ns[key] = self.clock.monotonic_ns()
         candidates = [self.tables.find(Task, task_id) for task_id in self._waiting.get(key, ())]
         tasks = [task for task in candidates if task is not None and _is_pending(task)]
@@ -93,7 +100,10 @@ class Scheduler(Reconciler[SchedulingKey]):
     def _handle_task_event(
         self, action: StoreAction, task: Task, old: Task | None
     ) -> Iterable[SchedulingKey]:
-        """Update the task in the view; return its key if it has just become pending."""
+        """Update the task in the view; return its key if it has just become pending.
+
+        If the task has just left its node, also calls `_handle_task_exit`.
+        """
         if action == StoreAction.REMOVED or not is_on_node(task):
             self._nodes.drop_task(task)
             if old is not None and is_on_node(old):
@@ -123,6 +133,7 @@ class Scheduler(Reconciler[SchedulingKey]):
         return key
 
     def _remove_waiting(self, task: Task) -> None:
+        """Remove the task from those that wait for a node, and forget keys that become empty."""
         for key in {_make_key(task), (task.service_id, task.spec_version, "")}:
             waiting = self._waiting.get(key)
             if waiting is not None:
@@ -208,6 +219,7 @@ class Scheduler(Reconciler[SchedulingKey]):
 
 
 def _is_pending(task: Task) -> bool:
+    """Return whether the task is in state pending and still desired."""
     return task.status.state == TaskState.PENDING and is_desired(task)
 
 

@@ -40,7 +40,7 @@ def check_changes(tables: Tables, changes: Sequence[Change]) -> None:
 
 
 def _check_version(tables: Tables, change: Change) -> None:
-    """Raise OutOfDate for a stale version or duplicate id, or ObjectMissing."""
+    """Raise OutOfDate for a stale version or duplicate id, or ObjectMissing for an unknown id."""
     existing = tables.find(type(change.item), change.item.id)
     if isinstance(change, Create):
         if existing is not None:

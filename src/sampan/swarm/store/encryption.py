@@ -62,7 +62,10 @@ class ObjectCipher:
         return _FORMAT + self._current_key_id + nonce + ciphertext
 
     def decrypt(self, key: str, kind: str, value: bytes, version: int) -> Object:
-        """Decrypt and decode the value of an etcd key. Raises Unreadable, NewerRecord."""
+        """Decrypt and decode the value of an etcd key, and set the object's `version`.
+
+        Raises NewerRecord for a newer format, or else UndecryptableRecord.
+        """
         cipher = self._ciphers.get(value[1 : 1 + _ID_BYTES])
         if value[:1] > _FORMAT and cipher is not None:  # every format begins with these two fields
             raise NewerRecord(key, value[0])

@@ -95,7 +95,7 @@ class EtcdStore:
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator["EtcdStore"]:
-        """Load the replica and keep it current while entered.
+        """Load the replica and keep it current while entered; end all watches on exit.
 
         Raises EtcdUnavailable, EtcdRejected.
         """
@@ -124,8 +124,9 @@ class EtcdStore:
     async def apply(self, *changes: Change) -> int:
         """Commit the changes atomically, and return the revision once the replica has it.
 
-        Raises OutOfDate, ObjectMissing or ObjectNameTaken on a conflict, and WriteRefused if etcd
-        rejects the write. After NoQuorum, the write may still have taken effect.
+        Without changes, returns the current revision. Raises OutOfDate, ObjectMissing or
+        ObjectNameTaken on a conflict, and WriteRefused if etcd rejects the write. After NoQuorum,
+        the write may still have taken effect.
         """
         check_changes(self.tables, changes)
         if not changes:
@@ -160,7 +161,10 @@ class EtcdStore:
         return await self._idempotency_keys.commit_removals(transaction)
 
     async def _read_conflict_keys(self, changes: Sequence[Change]) -> list[EtcdJson]:
-        """Read the object's key and the name's key of each change in a refused transaction."""
+        """Read the object's key and the name's key of each change in a refused transaction.
+
+        Returns two range responses per change, in that order. Raises NoQuorum.
+        """
         reads = []
         for change in changes:
             item = change.item
@@ -194,6 +198,7 @@ class EtcdStore:
         await self._replica.load()
 
     def _make_transaction(self, changes: Sequence[Change]) -> Transaction:
+        """Build the etcd transaction: revision checks, timestamped encrypted values and names."""
         transaction = Transaction()
         now_ns = gotime.now_ns()
         for change in changes:

@@ -43,7 +43,7 @@ class Transaction(Struct):
 
     @property
     def size_bytes(self) -> int:
-        """The size of the values that the transaction writes."""
+        """Return the total base64 length of the values that the transaction writes."""
         puts = [step["request_put"] for step in self.success if "request_put" in step]
         return sum(len(put["value"]) for put in puts)
 
@@ -75,7 +75,8 @@ class IdempotencyKeys:
     ) -> TxnCommitted | TxnConflict:
         """Write a transaction exactly once, retrying until the deadline.
 
-        Raises EtcdUnavailable if the outcome is unknown, and EtcdRejected if nothing was written.
+        Waits for a free key, and extends the timeout by the transfer time of the values. Raises
+        EtcdUnavailable if the outcome is unknown, and EtcdRejected if nothing was written.
         """
         # Without this allowance, a slow etcd would never finish a large secret or config.
         transfer_s = transaction.size_bytes / MIN_BYTES_PER_S
@@ -124,7 +125,11 @@ class IdempotencyKeys:
     async def _attempt(
         self, key: _IdempotencyKey, txn_id: str, transaction: Transaction, timeout_s: float
     ) -> TxnCommitted | TxnConflict | None:
-        """Send the transaction once. Return None if the key changed and it must be resent."""
+        """Send the transaction once, and update `key.revision`.
+
+        Returns TxnCommitted also if an earlier attempt with `txn_id` succeeded. Returns None if the
+        key changed for another reason and the transaction must be resent.
+        """
         if key.revision is None:
             key_range = await self._client.call("/v3/kv/range", _make_key(key), timeout_s=timeout_s)
             key.revision = _parse_key_state(key_range)[0]
@@ -157,7 +162,10 @@ def _parse_key_state(response: EtcdJson) -> tuple[int, str]:
 
 
 def _make_request(key: _IdempotencyKey, txn_id: str, transaction: Transaction) -> EtcdJson:
-    """Wrap the transaction so that it runs only if the key is unchanged, and writes `txn_id`."""
+    """Wrap the transaction so that it runs only if the key is unchanged, and writes `txn_id`.
+
+    If a comparison fails, the request reads the key instead.
+    """
     unchanged = {**_make_key(key), "target": "MOD", "mod_revision": str(key.revision)}
     put_txn_id = {"request_put": {**_make_key(key), "value": encode_base64(txn_id)}}
     return {

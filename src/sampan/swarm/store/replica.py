@@ -1,9 +1,9 @@
 """The in-memory replica of etcd's objects: loaded once, then updated by a watch.
 
     load     all keys, at one revision
-    watch    from the revision after it; each revision becomes one Commit
+    watch    from the revision after it; each revision becomes one commit
     lost     (connection gone, history compacted, etcd restored from an older state)
-             watch again from the next revision, or load again and show the difference as one Commit
+             watch again from the next revision, or load again and show the difference as one commit
 
 The load reads from the local member without a quorum, so it is consistent but may be stale. With an
 external etcd (`is_local_member` is false), it is a quorum read, because another endpoint may be
@@ -42,6 +42,7 @@ _KINDS = {kind.KIND for kind in KINDS}
 
 
 def make_key(item: Object, prefix: str = PREFIX) -> str:
+    """Return the object's etcd key: `<prefix><kind>/<id>`."""
     return f"{prefix}{item.KIND}/{item.id}"
 
 
@@ -105,6 +106,10 @@ class Replica:
         self._publish(revision, self._replace_all(objects))
 
     async def _read_page(self, start: str, revision: int) -> EtcdJson:
+        """Return etcd's range response for up to PAGE_SIZE keys from `start`.
+
+        Revision 0 reads the latest state. Only an external etcd gets a quorum read.
+        """
         return await self._client.call(
             "/v3/kv/range",
             {
@@ -173,7 +178,8 @@ class Replica:
     def _decode_object(self, value: EtcdJson) -> Object | None:
         """Decrypt an etcd key-value into an object; return None for other or unreadable keys.
 
-        Raises NewerRecord during the first load.
+        Sets both versions from etcd's revisions. Logs an unreadable record, but raises NewerRecord
+        during the first load.
         """
         key = decode_base64(value["key"]).decode()
         kind, _ = self._split_key(key)
@@ -200,5 +206,6 @@ class Replica:
         changed.set()
 
     def _split_key(self, key: str) -> tuple[str, str]:
+        """Split an etcd key into the object's kind and id."""
         kind, _, identifier = key.removeprefix(self._prefix).partition("/")
         return kind, identifier

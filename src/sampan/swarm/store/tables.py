@@ -98,6 +98,7 @@ def get_slot_key(task: Task) -> SlotKey:
 
 
 def _discard(index: dict[Index, dict[str, Task]], key: Index, identifier: str) -> None:
+    """Remove the task from one entry of an index, and the entry if it becomes empty."""
     group = index.get(key)
     if group is None:
         return

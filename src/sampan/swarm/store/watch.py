@@ -38,6 +38,7 @@ class Watchers:
 
     @contextmanager
     def watch(self) -> Iterator[AsyncIterator[StoreCommit]]:
+        """Yield an iterator over the commits that are published while the block is entered."""
         watcher = _Watcher()
         self._watchers.add(watcher)
         try:

@@ -140,6 +140,7 @@ def _get_field_table(kind: type[Message]) -> dict[int, tuple[str, _FieldSpec]]:
 
 
 def encode(value: Message) -> bytes:
+    """Encode the message in protobuf's wire format, omitting fields with default values."""
     out = bytearray()
     for name, spec in _get_field_table(type(value)).values():
         field_value = getattr(value, name)
@@ -158,6 +159,7 @@ def encode(value: Message) -> bytes:
 
 
 def _write(out: bytearray, number: int, kind: _Kind, value: Any) -> None:
+    """Append one field's tag and value to `out`, even if the value is the default."""
     if kind in _VARINT_KINDS:
         _write_varint(out, number << 3 | _VARINT)
         _write_varint(out, int(value) & 0xFFFF_FFFF_FFFF_FFFF)
@@ -198,6 +200,7 @@ def unpack_integers(source: bytes) -> list[int]:
 
 
 def _decode(kind: type[M], source: memoryview, depth: int) -> M:
+    """Decode a message, skipping unknown fields. Raises BadMessage, also beyond _MAX_DEPTH."""
     if depth > _MAX_DEPTH:
         raise BadMessage("nested too deeply")
     result = kind()
@@ -222,7 +225,10 @@ def _decode(kind: type[M], source: memoryview, depth: int) -> M:
 
 
 def _decode_entry(spec: _FieldSpec, raw: int | memoryview, depth: int) -> dict[str, Any]:
-    """Decode one entry of a protobuf map into a dict with a single key."""
+    """Decode one entry of a protobuf map into a dict with a single key.
+
+    A missing key or value gets its default. Raises BadMessage.
+    """
     if isinstance(raw, int):
         raise BadMessage("a number where a map entry should be")
     key = ""
@@ -242,12 +248,18 @@ _MAP_KEY_FIELD = _FieldSpec(1, _Kind.TEXT)
 
 
 def _make_default(spec: _FieldSpec) -> Any:
+    """Return the value of a map entry that has none: an empty message, "" or b""."""
     if spec.of is not None:
         return spec.of()
     return "" if spec.kind is _Kind.TEXT else b""
 
 
 def _decode_value(spec: _FieldSpec, raw: int | memoryview, depth: int) -> Any:
+    """Convert a raw value to the field's type.
+
+    Raises BadMessage for the wrong wire type. Integers are signed 64-bit; invalid UTF-8 is
+    preserved as surrogate escapes.
+    """
     if isinstance(raw, int) != (spec.kind in _VARINT_KINDS):
         raise BadMessage(f"field {spec.number} has the wrong type")
     if isinstance(raw, int):
@@ -262,6 +274,10 @@ def _decode_value(spec: _FieldSpec, raw: int | memoryview, depth: int) -> Any:
 
 
 def _read_value(source: memoryview, position: int, wire_type: int) -> tuple[int | memoryview, int]:
+    """Return a field's varint or bytes, and the position after it.
+
+    Raises BadMessage for truncated input or an unsupported wire type.
+    """
     if wire_type == _VARINT:
         return _read_varint(source, position)
     if wire_type == _DELIMITED:
@@ -277,6 +293,7 @@ def _read_value(source: memoryview, position: int, wire_type: int) -> tuple[int 
 
 
 def _read_varint(source: memoryview, position: int) -> tuple[int, int]:
+    """Return an unsigned 64-bit varint and the position after it. Raises BadMessage."""
     if position < len(source) and (value := source[position]) < 0x80:
         return value, position + 1
     value = shift = 0

@@ -20,7 +20,11 @@ _MAX_PORT = 65535
 
 
 def parse_domains(text: str) -> dict[tuple[str, str], int]:
-    """Return the container port by (domain, path), or 0 if unspecified. Raises ValueError."""
+    """Return the container port by (domain, path), or 0 if unspecified.
+
+    Normalizes the domains, and ignores `https://`, a trailing slash and duplicates. Raises
+    ValueError for a malformed entry, or a route that is repeated with a different port.
+    """
     routes: dict[tuple[str, str], int] = {}
     ports: dict[str, int] = {}
     for entry in filter(None, map(str.strip, text.split(","))):
@@ -40,7 +44,11 @@ def parse_domains(text: str) -> dict[tuple[str, str], int]:
 
 
 def normalize_hostname(text: str) -> str:
-    """Return a host name in lower case and in ASCII. Raises ValueError."""
+    """Return a host name in lower case and Punycode, without a trailing dot.
+
+    Raises ValueError unless it is `localhost` or a valid DNS name with at least two labels; IP
+    addresses and wildcards are rejected.
+    """
     name = _encode_punycode(text.strip().lower().removesuffix("."))
     if not _NAME.fullmatch(name) or len(name) > _MAX_NAME_LENGTH:
         raise ValueError(text)
@@ -60,7 +68,10 @@ def _encode_punycode(name: str) -> str:
 
 
 def normalize_hostnames(text: str) -> str:
-    """Normalize a comma-separated list of domains. Raises ValueError."""
+    """Normalize comma-separated domains, dropping `https://` and trailing slashes.
+
+    Skips empty entries. Raises ValueError.
+    """
     entries = filter(None, map(str.strip, text.lower().split(",")))
     return ",".join(
         normalize_hostname(entry.removeprefix("https://").rstrip("/")) for entry in entries
@@ -68,7 +79,11 @@ def normalize_hostnames(text: str) -> str:
 
 
 def normalize_login(text: str) -> str:
-    """Normalize comma-separated `USER:HASH` entries to base64 bcrypt hashes. Raises ValueError."""
+    """Normalize comma-separated `USER:HASH` entries to base64 bcrypt hashes.
+
+    A hash may be plain or base64 already. Raises ValueError for an invalid or repeated user, or a
+    hash that is not bcrypt with a cost of 4 to 16.
+    """
     from base64 import b64decode, b64encode  # few containers need it
 
     accounts = {}

@@ -59,7 +59,11 @@ FEATURES = (
 
 
 def read_features(headers: dict[str, str]) -> frozenset[str]:
-    """Return the features of the engine that sent these headers, whose names are in lower case."""
+    """Return the features of the engine that sent these headers, whose names are in lower case.
+
+    Without the feature header, recognizes releases 0.1 and 0.2 by `Server`; other engines have
+    none.
+    """
     header = headers.get(HEADER.lower())
     if header is None:
         return frozenset(_FEATURES_BY_SERVER_HEADER.get(headers.get("server", ""), ()))

@@ -78,7 +78,10 @@ _UNIT = compile_lazily(
 
 
 def normalize_duration(text: str) -> str:
-    """Normalize a duration such as "3 days" or "1h 30min" to Go's syntax. Raises ValueError."""
+    """Normalize a duration such as "3 days" or "1h 30min" to Go's syntax.
+
+    Text in Go's syntax is returned unchanged. Raises ValueError, also for a negative duration.
+    """
     abbreviated = _UNIT.sub(
         lambda unit: "ms" if unit[1].lower() == "ms" else unit[1][0].lower(), text
     )
@@ -89,7 +92,10 @@ def normalize_duration(text: str) -> str:
 
 
 def _normalize_window(text: str) -> str:
-    """Normalize an `HH:MM-HH:MM` window. Raises ValueError if malformed or both ends are equal."""
+    """Normalize an `HH:MM-HH:MM` window, removing spaces and replacing an en dash; "" is valid.
+
+    Raises ValueError if it is malformed or both ends are equal.
+    """
     normalized = "".join(text.split()).replace("\N{EN DASH}", "-")
     if normalized and (not WINDOW.fullmatch(normalized) or len(set(normalized.split("-"))) == 1):
         raise ValueError(text)
@@ -97,18 +103,21 @@ def _normalize_window(text: str) -> str:
 
 
 def _check_pattern(text: str) -> str:
+    """Return the text if it has the form `/REGEX/`, without compiling it. Raises ValueError."""
     if len(text) < 3 or not text[0] == text[-1] == "/":
         raise ValueError(text)
     return text
 
 
 def _check_path(text: str) -> str:
+    """Return the text if it is a printable absolute path without spaces. Raises ValueError."""
     if not (text.startswith("/") and text.isprintable() and " " not in text):
         raise ValueError(text)
     return text
 
 
 def _normalize_paths(text: str) -> str:
+    """Strip comma-separated paths and drop empty ones. Raises ValueError for a relative path."""
     paths = [path.strip() for path in text.split(",") if path.strip()]
     if not all(path.startswith("/") for path in paths):
         raise ValueError(text)
@@ -207,7 +216,10 @@ def normalize_word(word: str) -> str:
 
 
 def read_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
-    """Return a copy with Sampan's keys and values normalized; an exactly spelled key wins."""
+    """Return a copy with Sampan's keys and values normalized; an exactly spelled key wins.
+
+    Unknown keys and invalid values are unchanged.
+    """
     normalized = dict(labels or {})
     for key in [key for key in normalized if "sampan" in key.lower()]:
         if (intended_key := normalize_word(key)) in KNOWN_LABELS:
@@ -269,7 +281,9 @@ def _check_login(key: str, text: str, object_type: str) -> None:
 def check_label_file(path: str, lines: Iterable[str], labels: Mapping[str, str]) -> None:
     """Raise InvalidArgument for an incomplete access control label that is not in `labels`.
 
-    Docker's grammars drop a name without a value, so the engine can't reject it.
+    That is a line without "=" that resembles such a key or is a `USER:HASH` value. A login is
+    checked only if `labels` has a domain. Docker's grammars drop a name without a value, so the
+    engine can't reject it.
     """
     normalized = read_labels(labels)
     for number, line in enumerate(map(str.strip, lines), 1):
@@ -326,7 +340,8 @@ def find_misplaced_access_label(
 ) -> str:
     """Return where an access control label was misplaced, as by a missing YAML dash, or "".
 
-    The result never includes a value.
+    The result is `the label "KEY"`, "the environment" or "the annotations", and never includes a
+    value.
     """
     for key, text in (labels or {}).items():
         if not key.startswith(COMPOSE_PREFIX) and not find_access_label(key):
@@ -365,7 +380,11 @@ def guess_key(key: str) -> str | None:
 
 
 def _describe_problem(key: str, text: str, intended_key: str, object_type: str) -> str:
-    """Return what is wrong with a label that was meant as `intended_key`, or ""."""
+    """Return what is wrong with a label that was meant as `intended_key`, or "".
+
+    Checks the key's spelling, the object type, and then the value. Values of service-only labels
+    are not checked here.
+    """
     if normalize_word(key) != intended_key:
         return f"{key} is unknown and has no effect" + (
             f": did you mean {intended_key}?" if intended_key else ""
@@ -415,7 +434,10 @@ def drop_inherited(labels: Mapping[str, str], image_labels: Mapping[str, str]) -
 def list_ignored_image_labels(
     image_labels: Mapping[str, str] | None, container_labels: Mapping[str, str]
 ) -> list[str]:
-    """Return a warning for each Sampan label of an image that only works on a container."""
+    """Return a warning for each Sampan label of an image that only works on a container.
+
+    Skips unknown labels, and labels that the container sets too.
+    """
     return [
         f"label {key} of the image has no effect: only a container's own labels apply"
         for key in read_labels(image_labels)

@@ -59,6 +59,7 @@ class TargetContainer(Wire, frozen=True, kw_only=True):
 
     @property
     def is_new(self) -> bool:
+        """Return whether the action creates a container: create, recreate or replace."""
         return self.Action in {TargetAction.CREATE, TargetAction.RECREATE, TargetAction.REPLACE}
 
 
@@ -90,6 +91,7 @@ class TargetService(Wire, frozen=True, kw_only=True):
 
     @property
     def has_new(self) -> bool:
+        """Return whether any container is to be created, recreated or replaced."""
         return any(container.is_new for container in self.Containers)
 
     @property

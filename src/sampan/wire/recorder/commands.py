@@ -14,6 +14,10 @@ def join_command(args: Iterable[str]) -> str:
 
 
 def _quote(arg: str) -> str:
+    """Single-quote the argument, escaping backslashes and single quotes outside the quotes.
+
+    Nonprintable characters become question marks.
+    """
     parts = _ESCAPED.split("".join(char if char.isprintable() else "?" for char in arg))
     quoted = (
         f"\\{part}" if index % 2 else part and f"'{part}'" for index, part in enumerate(parts)

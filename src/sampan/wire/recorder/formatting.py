@@ -24,7 +24,7 @@ def format_local_time(time_s: float, preposition: str = "at") -> str:
 
 
 def format_rough_duration(duration_s: float) -> str:
-    """Format a duration in the largest unit that fits twice: "40 s", "7 min", "3 days"."""
+    """Format a duration in the largest unit that fits twice: "7 min", "3 days"; at least "1 s"."""
     for unit_s, unit in ((_DAY_S, "days"), (3600, "h"), (60, "min")):
         if duration_s >= 2 * unit_s:
             return f"{round(duration_s / unit_s)} {unit}"
@@ -32,7 +32,10 @@ def format_rough_duration(duration_s: float) -> str:
 
 
 def format_bytes(size: float) -> str:
-    """Return a size in the binary units of `--memory 256m` and `df -h`: "256 MB"."""
+    """Format a size in the binary units of `df -h`, with one decimal below 100: "1.5 GB".
+
+    The next unit starts at 1000, and ".0" is dropped.
+    """
     units = ["B", "kB", "MB", "GB", "TB"]
     while size >= 999.5 and len(units) > 1:
         size = size / 1024
@@ -41,10 +44,12 @@ def format_bytes(size: float) -> str:
 
 
 def format_percent(value: float) -> str:
+    """Format a percentage with one decimal only below 10: "0.2 %", "35 %"."""
     return f"{value:.{value < 10:d}f} %"
 
 
 def format_milliseconds(duration_ms: float) -> str:
+    """Format a duration as "3.5 ms" below 10 ms, "35 ms" below a second, or "1.2 s"."""
     return (
         f"{duration_ms / 1000:.1f} s"
         if duration_ms >= 1000
@@ -53,7 +58,10 @@ def format_milliseconds(duration_ms: float) -> str:
 
 
 def format_request_totals(count: int, errors: int, mean_ms: float) -> str:
-    """Return "1,204 requests, 0.2 % with 5xx, 35 ms on average"."""
+    """Return "1,204 requests, 0.2 % with 5xx, 35 ms on average", or "no requests".
+
+    Without errors, the share is "none".
+    """
     if not count:
         return "no requests"
     share = f"{format_percent(100 * errors / count)}" if errors else "none"
@@ -62,7 +70,7 @@ def format_request_totals(count: int, errors: int, mean_ms: float) -> str:
 
 
 def format_resolved_prefix(what: str, time_s: float) -> str:
-    """Return the prefix for a resolved problem's description."""
+    """Return "Resolved since 03:12, when it WHAT:", the prefix of a resolved problem."""
     return f"Resolved {format_local_time(time_s, 'since')}, when it {what}:"
 
 
@@ -77,7 +85,7 @@ def format_open_since(since_s: float, time_s: float) -> str:
 
 
 def format_resolution_suffix(what: str, time_s: float) -> str:
-    """Return the suffix that says how and when a problem ended."""
+    """Return "; it WHAT at 03:12", which says how and when a problem ended."""
     return f"; it {what} {format_local_time(time_s)}"
 
 
@@ -87,5 +95,5 @@ def format_fact_sentence(what: str, time_s: float, detail: str, context: str = "
 
 
 def format_diagnosis(cause: str, fix: str, *, is_likely: bool) -> str:
-    """Return a diagnosis as two lines."""
+    """Return the lines "Cause: CAUSE." (or "Likely cause: CAUSE.") and "Fix: FIX."."""
     return f"{'Likely cause' if is_likely else 'Cause'}: {cause}.\nFix: {fix}."

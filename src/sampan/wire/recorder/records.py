@@ -20,11 +20,12 @@ class Diagnosis(Wire, frozen=True, kw_only=True):
 
     @property
     def text(self) -> str:
+        """Return the diagnosis as two lines, "Cause: ..." (or "Likely cause") and "Fix: ..."."""
         return format_diagnosis(self.Cause, self.Fix, is_likely=self.IsLikely)
 
     @property
     def hint(self) -> str:
-        """The diagnosis on one line, as the hint of an error."""
+        """Return "CAUSE; FIX" as an error's hint, prefixed with "likely cause: " if uncertain."""
         return f"{'likely cause: ' if self.IsLikely else ''}{self.Cause}; {self.Fix}"
 
 

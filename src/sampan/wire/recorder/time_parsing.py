@@ -19,7 +19,8 @@ _TIME_PATTERN = re.compile(
 def parse_past_time_s(text: str, now_s: float) -> float:
     """Parse a relative time ("7 days") or the latest matching date and time to Unix seconds.
 
-    Raises ValueError.
+    Times are local, and a date alone means its midnight. "today" and ISO dates are taken as
+    written, even in the future. Raises ValueError.
     """
     text = " ".join(text.split())
     with suppress(ValueError):
@@ -61,5 +62,6 @@ def parse_period_end_s(text: str, now_s: float) -> float:
 
 
 def _to_unix_s(year: int, month: int, day: int, clock: list[int]) -> float:
+    """Convert a local date and [hour, minute, second] to Unix seconds; `day` may overflow."""
     hour, minute, second = clock
     return time.mktime((year, month, day, hour, minute, second, 0, 0, -1))
