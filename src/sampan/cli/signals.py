@@ -43,7 +43,8 @@ RESIZE_RETRY_DELAY_S = 0.01
 def forward_signals(client: Client, container: str) -> None:
     """Install signal handlers that forward signals to the container.
 
-    Failed requests are ignored, because the container may have exited.
+    Real-time signals and UNFORWARDED_SIGNALS are not forwarded. Failed requests are ignored,
+    because the container may have exited.
     """
 
     def handle(number: int, _frame: FrameType | None) -> None:

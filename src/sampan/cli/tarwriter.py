@@ -23,7 +23,11 @@ class Packer:
         self._names_by_inode: dict[tuple[int, int], str] = {}
 
     def pack_file(self, path: str, name: str, *, follow: bool = False) -> Iterator[bytes]:
-        """Yield the member of one file, or of a directory without its content; skip a socket."""
+        """Yield the member of one file, or of a directory without its content; skip a socket.
+
+        An inode that was already packed becomes a hard link. Timestamps are whole seconds. `follow`
+        dereferences a symlink.
+        """
         file_stat = os.stat(path) if follow else os.lstat(path)
         kind = find_kind(file_stat)
         if kind is None:

@@ -85,7 +85,10 @@ class DetachKeys:
         self._matched = 0
 
     def filter(self, data: bytes) -> tuple[bytes, bool]:
-        """Return the bytes to forward, and whether the user has detached."""
+        """Return the bytes to forward, and whether the user has detached.
+
+        The detach keys and any input after them are dropped. An empty key sequence never detaches.
+        """
         if not self._keys:
             return data, False
         out = bytearray()

@@ -57,7 +57,7 @@ _EQUIVALENT_COMMANDS = {
 
 
 def _format_flag_help(flag: Flag) -> str:
-    """Return a flag's help text, followed by its default if it has one."""
+    """Return a flag's help text, followed by its default unless that is empty, false or zero."""
     if flag.shown_default:
         return f"{flag.text} (default {flag.shown_default})"
     if flag.default in (None, "", False, 0):
@@ -97,7 +97,7 @@ def format_footer(prefix: str) -> str:
 
 
 def _list_names_of(row: str) -> list[str]:
-    """Return all names by which the command `row` can be called, aliases included."""
+    """Return all names of the command `row`: grouped names, then aliases, then top-level names."""
     names = [name for name, row_name in map_names_to_rows().items() if row_name == row]
     grouped = [name for name in names if " " in name]
     aliases = [name for name, target in ALIASES.items() if target in names]
@@ -105,6 +105,7 @@ def _list_names_of(row: str) -> list[str]:
 
 
 def _format_subcommands(group: str) -> str:
+    """Return the help lines of the group's direct subcommands and subgroups, sorted by name."""
     summaries = GROUPS | list_summaries()
     return format_commands(
         (name.removeprefix(f"{group} "), summary)
@@ -114,7 +115,10 @@ def _format_subcommands(group: str) -> str:
 
 
 def format_command_help(name: str, command: Command) -> str:
-    """Return a command's help page, including its subcommands if it is a group such as `backup`."""
+    """Return a command's help page: usage, description, aliases, options and extra sections.
+
+    A group such as `backup` also lists its subcommands and ends with the footer.
+    """
     row = find_row(name)
     aliases = [f"{PROGRAM} {alias}" for alias in _list_names_of(row)]
     is_group = name in GROUPS
@@ -130,11 +134,16 @@ def format_command_help(name: str, command: Command) -> str:
 
 
 def format_group_help(group: str) -> str:
+    """Return a group's help page: usage, summary, subcommands, extra sections and footer."""
     sections = [("Commands", _format_subcommands(group)), *list_help_sections(group)]
     return format_help(f"{group} COMMAND", GROUPS[group], *sections) + format_footer(f"{group} ")
 
 
 def format_root_help(flags: Sequence[Flag]) -> str:
+    """Return the top-level help page: common, management and other commands, then `flags`.
+
+    EXTRA_NAMES and names that are not purely alphabetic are not listed.
+    """
     summaries = GROUPS | list_summaries()
     common = COMMON_COMMANDS.split()
     rest = sorted(name for name in summaries.keys() - {*common, *EXTRA_NAMES} if name.isalpha())
@@ -152,7 +161,10 @@ def format_root_help(flags: Sequence[Flag]) -> str:
 
 
 def format_suggestion(path: str, word: str, candidates: Iterable[str]) -> str:
-    """Return a "Did you mean" line after an empty line, or "" if no command is similar."""
+    """Return a "Did you mean" line after an empty line, or "" if no command is similar.
+
+    An anagram of `word` is preferred to the closest match.
+    """
     from difflib import get_close_matches
 
     candidates = list(candidates)
@@ -162,14 +174,18 @@ def format_suggestion(path: str, word: str, candidates: Iterable[str]) -> str:
 
 
 def _list_subcommands(group: str) -> list[str]:
-    """Return the commands that may follow the program's name, or a group's."""
+    """Return the names that may follow `group` ("" for top level), without internal commands."""
     names = [*GROUPS, *map_names_to_rows(), *ALIASES]
     split_names = [name.rpartition(" ") for name in names if name[0] != "_"]
     return [subcommand for parent, _, subcommand in split_names if parent == group]
 
 
 def report_unknown_command(group: str, word: str) -> int:
-    """Print an error for the unknown command `word` in `group` ("" for top level); return 1."""
+    """Print an error for the unknown command `word` in `group` ("" for top level); return 1.
+
+    For an unsupported command the error gives the reason, and for a path or URL after `backup` it
+    advises `--to`. Otherwise it suggests an equivalent or similar command, if there is one.
+    """
     name = f"{group} {word}".lstrip()
     if reason := UNSUPPORTED_COMMANDS.get(name) or UNSUPPORTED_COMMANDS.get(group):
         sys.stderr.write(f"{PROGRAM} {name}: {reason}\n")

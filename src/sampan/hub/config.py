@@ -113,7 +113,7 @@ class HubConfig(Struct, frozen=True, kw_only=True):
 
     @property
     def url(self) -> str:
-        """The public URL without a trailing slash."""
+        """The public URL without a trailing slash; by default derived from `listen` and TLS."""
         scheme = "https" if self.tls_cert else "http"
         return (self.public_url or f"{scheme}://{self.listen}").rstrip("/")
 
@@ -124,7 +124,11 @@ class HubConfig(Struct, frozen=True, kw_only=True):
 
     @property
     def registry(self) -> str:
-        """The hub's HOST:PORT in the names of images that the build engine pushes."""
+        """The hub's HOST:PORT in the names of images that the build engine pushes.
+
+        It is `builder_registry`, or else the host of `url`, with a wildcard address replaced by
+        loopback.
+        """
         if self.builder_registry:
             return self.builder_registry
         host = self.url.partition("://")[2].partition("/")[0]
@@ -132,7 +136,11 @@ class HubConfig(Struct, frozen=True, kw_only=True):
 
     @property
     def registry_names(self) -> frozenset[str]:
-        """Every HOST:PORT under which a Dockerfile may name the hub's images."""
+        """Every HOST:PORT under which a Dockerfile may name the hub's images.
+
+        These are `registry` and the public URL's host; "localhost" and "127.0.0.1" imply each
+        other.
+        """
         host, colon, port = self.registry.partition(":")
         local = {"127.0.0.1", "localhost"}
         names = {f"{name}{colon}{port}" for name in (local if host in local else [host])}
@@ -171,7 +179,10 @@ class HubConfig(Struct, frozen=True, kw_only=True):
 
 
 def parse_duration_s(text: str) -> int:
-    """Parse a duration like `90`, `90s`, `15m`, `24h` or `7d` into seconds."""
+    """Parse a duration like `90`, `90s`, `15m`, `24h` or `7d` into seconds.
+
+    Raises ArgumentTypeError.
+    """
     number, unit = (text[:-1], text[-1]) if text[-1:] in UNITS_S else (text, "s")
     if not (number.isascii() and number.isdecimal()):
         raise argparse.ArgumentTypeError(f"{text!r} is not a duration: use 90s, 15m, 24h or 7d")
@@ -179,7 +190,7 @@ def parse_duration_s(text: str) -> int:
 
 
 def parse_size(text: str) -> int:
-    """Parse a size like `500m` or `20g`, in binary units."""
+    """Parse a size like `500m` or `20g`, in binary units. Raises ArgumentTypeError."""
     try:
         return parse_size_bytes(text)
     except ValueError as error:
@@ -187,7 +198,7 @@ def parse_size(text: str) -> int:
 
 
 def parse_count(text: str) -> int:
-    """Parse a flag's value as a non-negative whole number."""
+    """Parse a non-negative whole number of at most nine digits. Raises ArgumentTypeError."""
     if not (text.isascii() and text.isdecimal() and len(text) < 10):
         raise argparse.ArgumentTypeError(f"{text!r} is not a number")
     return int(text)
@@ -307,7 +318,11 @@ def _add_mirror_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def add_storage_flags(parser: argparse.ArgumentParser, *, has_blobs: bool = True) -> None:
-    """Add the flags that every command takes, so that scripts can pass the same ones to all."""
+    """Add the flags that every command takes, so that scripts can pass the same ones to all.
+
+    They cover the root, database, S3, garbage collection ages and log level. Without `has_blobs`,
+    all but the first two are listed as "Accepted without effect".
+    """
     add = parser.add_argument
     add("--root", type=Path, required=True, metavar="DIR", help="data directory of the hub")
     add("--database-url", metavar="URL", help="postgresql://USER@HOST/NAME instead of SQLite")
@@ -350,7 +365,7 @@ def check_hub_exists(config: HubConfig) -> None:
 
 
 def load(arguments: list[str]) -> HubConfig:
-    """Parse the command line into the hub's configuration."""
+    """Parse the command line into the hub's validated configuration. Raises BadHubUsage."""
     return build_config(make_hub_parser().parse_args(arguments))
 
 

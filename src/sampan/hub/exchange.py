@@ -86,6 +86,7 @@ class Paging(Struct, frozen=True):
 
     @property
     def last(self) -> int:
+        """The number of the last page; 1 for an empty list."""
         return max(1, -(-self.count // self.size))
 
     @property
@@ -169,8 +170,9 @@ class HubRequest:
         )
 
     def require_ownership(self, connection: Connection) -> Organisation:
-        """Return the organisation in the path if the caller owns it; raises like
-        `require_membership`.
+        """Return the path's organisation if the caller owns it.
+
+        Raises like `require_membership`.
         """
         return self.require_membership(connection, as_owner=True)[0]
 
@@ -239,7 +241,7 @@ class HubRequest:
 
 
 def get_error_status(error: SampanError) -> tuple[int, str]:
-    """Return the HTTP status of an error, and the title of its page."""
+    """Return the HTTP status of an error and the title of its page; 500 for an unknown kind."""
     matches = (
         (status, title) for kind, status, title in _ERROR_STATUSES if isinstance(error, kind)
     )

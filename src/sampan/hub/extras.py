@@ -73,12 +73,18 @@ class HubExtras:
         self._site = WebSite(self.services, providers.make_routes())
 
     async def can_read_metrics(self, request: web.Request) -> bool:
-        """Return whether the caller may read /metrics: an administrator, with any token."""
+        """Return whether the caller may read /metrics: an administrator, with any token.
+
+        Raises Unauthenticated or TooManyAttempts for bad credentials.
+        """
         caller = await authenticate(request, self.services)
         return caller.account is not None and caller.account.is_admin
 
     def add_routes(self, router: web.UrlDispatcher) -> None:
-        """Add the routes, after all others: the last is the page for unknown paths."""
+        """Add the routes of build triggers, the OpenAPI document, the API and the web UI.
+
+        Call this last: the final route is the 404 page for any path outside /v1 and /v2.
+        """
         router.add_routes(self.services.automation.make_routes())
         router.add_get("/api/openapi.json", self._serve_openapi)
         router.add_routes([*HubApi(self.services).make_routes(), *self._site.make_routes()])
@@ -89,7 +95,7 @@ class HubExtras:
         return make_json_response(build_document(ENDPOINTS, version=API_VERSION, server=server))
 
     def start(self, tasks: TaskGroup) -> None:
-        """Start the background tasks that run on every hub instance."""
+        """Start the tasks of every hub instance: report refresh, email and the storage count."""
         tasks.create_task(self._scan_service.run_report_refresh())
         self._login_providers.start(tasks)
         recount = partial(self.services.database.read, self.services.census.recount)
@@ -100,7 +106,10 @@ class HubExtras:
         )
 
     def start_jobs(self, tasks: TaskGroup) -> None:
-        """Start the background jobs that run on only one of the hubs sharing a database."""
+        """Start the background jobs that run on only one of the hubs sharing a database.
+
+        These are scanning, replication, single sign-on checks, webhooks and builds.
+        """
         tasks.create_task(self._scan_service.run_scanner())
         tasks.create_task(self._replication.run())
         self._login_providers.start_jobs(tasks)

@@ -25,7 +25,7 @@ _SETTING_NAMES = (
 
 
 def store_gc_settings(config: HubConfig) -> None:
-    """Write the settings to gc.json. On failure, log a warning and truncate the file."""
+    """Write the settings to gc.json if changed. On failure, log a warning and truncate the file."""
     path = config.root / _SETTINGS_FILE
     settings = msgspec.json.encode({name: getattr(config, name) for name in _SETTING_NAMES})
     try:

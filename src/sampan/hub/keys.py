@@ -27,7 +27,10 @@ SCHEMA_PART = SchemaPart("keys", (hub_keys,))
 
 
 def check_keys(database: HubDatabase, root: Path) -> None:
-    """Record the keys' fingerprints, or compare them with the recorded ones. Raises Conflict."""
+    """Record the fingerprints of the token and sealing keys, unless they are recorded already.
+
+    Raises Conflict if a key differs from the recorded one.
+    """
 
     def record_or_compare(connection: Connection) -> None:
         for name in (KEY_FILE, sealing.KEY_FILE):

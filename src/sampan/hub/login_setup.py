@@ -53,7 +53,10 @@ class LoginProviders:
             self.directory = LdapAuthenticator(LdapDirectory(ldap), rules, database)
 
     def make_routes(self) -> "tuple[SiteRoute, ...]":
-        """Return the OpenID Connect routes, and move older logins to the current issuer."""
+        """Return the OpenID Connect routes, and move older logins to the current issuer.
+
+        Does nothing and returns () if OpenID Connect is not configured.
+        """
         oidc = self._settings.oidc
         if not oidc:
             return ()
@@ -75,12 +78,16 @@ class LoginProviders:
         return OidcRevalidator(OidcProvider(oidc), rules, self.sealer, self._database)
 
     def start(self, tasks: TaskGroup) -> None:
-        """Start sending email."""
+        """Start sending email, if a mail server is configured."""
         if self._outbox is not None:
             tasks.create_task(self._outbox.run())
 
     def start_jobs(self, tasks: TaskGroup) -> None:
-        """Start the periodic checks for users who were removed from the identity provider."""
+        """Start the periodic checks for users who were removed from the identity provider.
+
+        OpenID Connect users are checked hourly. An LDAP directory that can be listed is
+        synchronized every `check_minutes`; otherwise its inactive users are suspended hourly.
+        """
         workers = Workers(1)
         error_message = "people not checked"
         if oidc := self._settings.oidc:
@@ -107,7 +114,10 @@ class LoginProviders:
         await self._suspend_inactive(workers, OIDC, oidc.again_days)
 
     async def _suspend_inactive(self, workers: Workers, provider: str, days: int) -> None:
-        """Suspend users not seen for `days`, and email a warning to those close to suspension."""
+        """Suspend users not seen for `days`, and email a warning to those close to suspension.
+
+        Does nothing if `days` is 0.
+        """
         if not days:
             return
 
@@ -123,12 +133,15 @@ class LoginProviders:
 
 
 def _normalize_issuer(issuer: str) -> str:
-    """Normalise an issuer's URL as linked logins store it."""
+    """Remove trailing slashes from an issuer's URL and truncate it, as linked logins store it."""
     return issuer.rstrip("/")[:MAX_ISSUER_LENGTH]
 
 
 def _check_public_address(config: HubConfig) -> None:
-    """Raise InvalidArgument if the hub has no address that links in emails can use."""
+    """Raise InvalidArgument if the hub listens on a wildcard address and has no public URL.
+
+    Links in emails need a usable address.
+    """
     host = config.address[0]
     try:
         reachable = not ipaddress.ip_address(host).is_unspecified

@@ -45,7 +45,10 @@ RESOLVER_THREADS = 160  # a name lookup that hangs mustn't delay other webhooks 
 
 
 def entry(argv: list[str]) -> int:
-    """Run the hub until a signal stops it. Returns the exit status."""
+    """Run the hub until a signal stops it, and return the exit status.
+
+    Bad usage is printed and returns 125; another SampanError or OSError is logged and returns 1.
+    """
     try:
         config = load(argv)
         logs.configure(config.log_level)
@@ -62,7 +65,10 @@ def entry(argv: list[str]) -> int:
 
 
 def _run(config: HubConfig) -> int:
-    """Lock the hub's root, bind its address and serve until stopped; return the exit code."""
+    """Create and lock the hub's root, bind its address and serve until stopped; return 0.
+
+    Also sets the umask to 077 and raises the open-file limit to its hard limit.
+    """
     os.umask(0o077)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # two for each transfer
@@ -119,7 +125,12 @@ def _make_tls_context(config: HubConfig) -> ssl.SSLContext | None:
 
 
 async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext | None) -> None:
-    """Serve until SIGTERM or SIGINT, notifying systemd of readiness and shutdown."""
+    """Serve until SIGTERM or SIGINT, notifying systemd of readiness and shutdown.
+
+    The registry accepts clients before the other components are loaded. Also disconnects stalled
+    clients, enlarges the loop's default executor, and pauses Python's garbage collector during
+    startup.
+    """
     gc.disable()  # objects created during startup are long-lived
     from sampan.hub.wiring import Hub  # imported once the root and the address are ours
 

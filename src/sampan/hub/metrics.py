@@ -65,7 +65,10 @@ class HubMetrics(Collaborator):
 
     @web.middleware
     async def count(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Count each request and its time; a middleware."""
+        """Count each request by part, method and status, and add up its time; a middleware.
+
+        An exception other than an HTTPException counts as 500.
+        """
         part = _classify_request(request)
         started_s = time.monotonic()
         code = 500
@@ -83,6 +86,7 @@ class HubMetrics(Collaborator):
             self._seconds[part] += time.monotonic() - started_s
 
     async def _serve_health(self, _request: web.Request) -> web.Response:
+        """Respond with "ok" if the database answers a query, otherwise with 503."""
         try:
             await self.database.read(lambda connection: connection.execute(select(1)))
         except Unavailable:
@@ -90,7 +94,10 @@ class HubMetrics(Collaborator):
         return web.Response(text="ok\n")
 
     async def _serve_metrics(self, request: web.Request) -> web.Response:
-        """Respond with the metrics for Prometheus, or with 401 if the caller isn't allowed."""
+        """Respond with the metrics for Prometheus: database totals, free disk space and requests.
+
+        Responds with 401 and a Basic challenge if the caller isn't allowed or authentication fails.
+        """
         try:
             allowed = await self.is_authorized(request)
         except SampanError:

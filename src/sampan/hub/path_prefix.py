@@ -90,7 +90,7 @@ class DeferredRoutes(DelegatingResource):
 
 
 def prefix_links(path: str, html: str) -> str:
-    """Prefix the root-relative links in the HTML with `path`."""
+    """Prefix root-relative `href`, `action` and `src` values with `path`, except "//host" links."""
     return _ROOT_RELATIVE_LINK.sub(rf"\1{path}/", html) if path else html
 
 
@@ -117,9 +117,9 @@ class _PrefixedResource(DelegatingResource):
 def serve_under_prefix(
     application: web.Application, path: str, resources: Iterable[AbstractResource]
 ) -> None:
-    """Serve all `resources` below the path, too; call it after all routes are added.
+    """Serve all the application's routes below `path`, too; call it after adding them.
 
-    Raises InvalidArgument if the hub has routes that begin like the path.
+    Raises InvalidArgument if one of `resources` has the same first segment as `path`.
     """
     first = path.split("/")[1]
     for resource in resources:

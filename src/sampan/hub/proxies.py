@@ -44,7 +44,10 @@ class ForwardedClient(Struct, frozen=True):
 
 
 def parse_address(text: str) -> Address | None:
-    """Parse an IP address, also with a port (`[::1]:80`); None if it isn't one."""
+    """Parse an IP address, also with a port (`[::1]:80`) or a zone; None if it isn't one.
+
+    An IPv4-mapped address is returned as IPv4.
+    """
     text = text.strip()
     if text.startswith("["):
         text = text[1:].partition("]")[0]
@@ -64,7 +67,11 @@ def find_client(
     trusted: Sequence[Network],
     hosts: Sequence[str] = (),
 ) -> ForwardedClient:
-    """Find the client from the entries of the X-Forwarded headers, the nearest proxy's last."""
+    """Find the client from the entries of the X-Forwarded headers, the nearest proxy's last.
+
+    An untrusted peer is itself the client, without scheme or host. The search stops at a malformed
+    entry; then, or if all entries are trusted, the last trusted address is the client.
+    """
     address = parse_address(peer)
     if address is None or not _is_in(address, trusted):
         return ForwardedClient(peer)
@@ -85,7 +92,7 @@ def find_client(
 
 
 def _pick_entry(entries: Sequence[str], hops: int, pattern: re.Pattern[str]) -> str:
-    """Return the client-facing proxy's entry, or else the last entry; "" if it is malformed."""
+    """Return the entry `hops` from the end, or else the last, in lower case; "" if malformed."""
     if not entries:
         return ""
     picked = (entries[-hops] if 1 <= hops <= len(entries) else entries[-1]).lower()
@@ -110,7 +117,10 @@ async def record_client_address(request: web.Request, handler: Handler) -> web.S
 
 
 def make_middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.StreamResponse]]":
-    """Make a middleware that sets `request.remote`, `.scheme` and `.host` to the client's."""
+    """Make a middleware that sets `request.remote`, `.scheme` and `.host` to the client's.
+
+    It logs one warning, the first time that it ignores an X-Forwarded-Proto header.
+    """
     has_warned = False
 
     @web.middleware

@@ -17,6 +17,11 @@ REPLICATION_TOKEN_TTL_S = 12 * 3600  # token lifetime, which bounds the transfer
 def make_replication_runner(
     config: HubConfig, database: HubDatabase, signer: Signer
 ) -> ReplicationRunner:
+    """Build a runner that reaches this hub at its listen address, with 12-hour registry tokens.
+
+    A wildcard address is replaced by loopback. Loads or creates the sealing key, and takes proxies
+    from the environment.
+    """
     def make_token(account: str, repository: str, actions: str) -> str:
         grant = Grant(REPOSITORY, repository, tuple(actions.split(",")))
         return signer.sign_registry_token(account, SERVICE, [grant], ttl_s=REPLICATION_TOKEN_TTL_S)

@@ -16,6 +16,7 @@ def get_staging_directory(config: HubConfig) -> Path:
 
 
 def open_storage(config: HubConfig) -> StorageDriver:
+    """Return the S3 driver if `config.storage` is set, otherwise the filesystem driver."""
     if config.storage:
         return S3Driver(config.storage, endpoint=config.s3_endpoint, region=config.s3_region)
     return FilesystemDriver(config.root)

@@ -28,7 +28,10 @@ _TCP_INFO = struct.Struct("120xQQ")  # linux/tcp.h: tcpi_bytes_acked, tcpi_bytes
 
 
 def count_unsent(transport: asyncio.BaseTransport) -> int:
-    """Return the bytes in the socket's send buffer that the client hasn't acknowledged."""
+    """Return the bytes in the socket's send buffer that the client hasn't acknowledged.
+
+    Raises OSError or ValueError if the socket is closed.
+    """
     packed = fcntl.ioctl(transport.get_extra_info("socket"), termios.TIOCOUTQ, bytes(4))
     return int(struct.unpack("i", packed)[0])
 
@@ -44,7 +47,11 @@ async def watch_stalls(server: web.Server) -> None:
 async def _disconnect_stalled(
     server: web.Server, progress: dict[object, tuple[int, float]]
 ) -> None:
-    """Disconnect stalled clients; update each byte count and last-progress time in `progress`."""
+    """Log and disconnect stalled clients, and update `progress` in place.
+
+    It maps each open connection that is not waiting for the hub to its byte count and last-progress
+    time.
+    """
     previous = progress.copy()
     now = time.monotonic()
     progress.clear()

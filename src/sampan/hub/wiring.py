@@ -98,6 +98,7 @@ class Hub:
         self.extras: HubExtras | None = None  # set by `load_extras` if the hub has accounts
 
     async def __aenter__(self) -> Self:
+        """Build the registry and start its tasks; with a path prefix, also load the extras now."""
         async with AsyncExitStack() as exit_stack:
             await self._build(exit_stack)
             self._exit_stack = exit_stack.pop_all()
@@ -118,7 +119,12 @@ class Hub:
         await self._exit_stack.aclose()
 
     async def _build(self, exit_stack: AsyncExitStack) -> None:
-        """Open the database and storage, add the registry's routes, and start periodic tasks."""
+        """Open the database and storage, add the registry's routes, and start periodic tasks.
+
+        Also reserves database space, saves gc.json, and sets up metrics and, if configured, the
+        mirror, accounts and the key check. The tasks collect on a full disk, trim memory and flush
+        pull counts. Cleanup, with a last flush, is registered on `exit_stack`.
+        """
         config = self._config
         workers = Workers()
         database = await workers.run(open_database, config, workers)
@@ -157,7 +163,11 @@ class Hub:
         self._tasks.create_task(flush(error_message="pull counts not written"))
 
     async def load_extras(self) -> None:
-        """Load everything besides the registry and start serving it. Raises InvalidArgument."""
+        """Load everything besides the registry, start the jobs, and release waiting requests.
+
+        Without accounts, adds only /healthz, /metrics and maintenance. Idempotent. Raises
+        InvalidArgument for invalid settings.
+        """
         if self.is_complete:
             return
         router = self._deferred_routes.routes
@@ -189,7 +199,10 @@ class Hub:
         return HubExtras(self._config, self._registry, auth, collect)
 
     def _start_jobs(self, extras: "HubExtras | None") -> None:
-        """Start the background jobs; of several hubs on one database only one runs them."""
+        """Start maintenance and the extras' jobs; only one hub per database runs them.
+
+        Each such hub also removes its own old staged files hourly.
+        """
         database = self._registry.database
         workers = self._registry.workers
 

@@ -30,6 +30,7 @@ STREAMS = frozenset({"stdin", "stdout", "stderr"})
 
 
 def parse_attach_stream(text: str) -> str:
+    """Return "stdin", "stdout" or "stderr", given in any letter case."""
     if text.lower() not in STREAMS:
         raise ValueError("valid streams are STDIN, STDOUT and STDERR")
     return text.lower()
@@ -46,6 +47,7 @@ def parse_env(text: str) -> str:
 
 
 def parse_label(text: str) -> str:
+    """Return `NAME[=value]` unchanged. The name must not be empty or contain whitespace."""
     name = text.partition("=")[0].lstrip()
     if not name:
         raise ValueError(f"invalid label '{text}': empty name")
@@ -65,7 +67,10 @@ def parse_link(text: str) -> str:
 
 
 def parse_extra_host(text: str) -> str:
-    """Check name:address or name=address, and return it with a colon."""
+    """Parse `name:address` or `name=address`, and return it as `name:address`.
+
+    The address is an IP address, whose brackets are removed, or "host-gateway".
+    """
     separator = "=" if "=" in text and ":" not in text.partition("=")[0] else ":"
     name, matched_separator, address = text.partition(separator)
     if not matched_separator or not name:
@@ -79,6 +84,11 @@ def parse_extra_host(text: str) -> str:
 
 
 def parse_ulimit(text: str) -> dict[str, object]:
+    """Parse `NAME=SOFT[:HARD]` to `{"Name", "Hard", "Soft"}`.
+
+    HARD defaults to SOFT, and -1 means unlimited. Rejects an unknown name and a soft limit above
+    the hard limit.
+    """
     name, equals, limits = text.partition("=")
     if not equals:
         raise ValueError(f"invalid ulimit argument: {text}")
@@ -104,6 +114,7 @@ def _parse_limit(text: str) -> int:
 
 
 def parse_weight_device(text: str) -> dict[str, object]:
+    """Parse `/dev/NAME:WEIGHT` to `{"Path", "Weight"}`. The weight is 0 or from 10 to 1000."""
     path, weight = _split_device(text)
     if not weight.isdecimal() or (int(weight) and not 10 <= int(weight) <= 1000):
         raise ValueError(f"invalid weight for device: {text}")
@@ -121,7 +132,7 @@ def _split_device(text: str) -> tuple[str, str]:
 
 
 def parse_byte_rate(text: str) -> dict[str, object]:
-    """Parse `DEVICE:RATE`, such as "/dev/sda:1mb", to a path and bytes per second."""
+    """Parse `DEVICE:RATE`, such as "/dev/sda:1mb", to `{"Path", "Rate"}` in bytes per second."""
     from sampan.lib.units import parse_size_bytes
 
     path, rate = _split_device(text)
@@ -137,7 +148,7 @@ def parse_byte_rate(text: str) -> dict[str, object]:
 
 
 def parse_iops_rate(text: str) -> dict[str, object]:
-    """Parse `DEVICE:RATE` to a device path and I/O operations per second."""
+    """Parse `/dev/NAME:RATE` to `{"Path", "Rate"}`, in I/O operations per second."""
     path, rate = _split_device(text)
     if not rate.isdecimal():
         raise ValueError(
@@ -148,7 +159,7 @@ def parse_iops_rate(text: str) -> dict[str, object]:
 
 
 def parse_sysctl(text: str) -> str:
-    """Accept only a sysctl that belongs to the container's own namespaces."""
+    """Return `NAME=value` unchanged if the sysctl belongs to the IPC or network namespace."""
     name, equals, _ = text.partition("=")
     is_namespaced = name in IPC_SYSCTLS or name.startswith(("net.", "fs.mqueue."))
     if not equals or not is_namespaced:
@@ -195,7 +206,7 @@ def parse_restart_policy(text: str) -> dict[str, object]:
 
 
 def parse_umask(text: str) -> int:
-    """Parse `027` or `0o27`."""
+    """Parse an octal umask from 0 to 777, such as `027` or `0o27`."""
     digits = text.removeprefix("0o")
     if not digits or set(digits) - set("01234567") or int(digits, 8) > 0o777:
         raise ValueError("a umask is an octal number from 0 to 777")

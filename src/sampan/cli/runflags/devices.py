@@ -18,7 +18,11 @@ def _is_mode(text: str) -> bool:
 
 
 def parse_device(text: str) -> dict[str, str]:
-    """Parse `HOST[:CONTAINER][:rwm]` into a device mapping. Raises InvalidArgument."""
+    """Parse `HOST[:CONTAINER][:rwm]` into the API's DeviceMapping.
+
+    The container path defaults to the host path and the permissions to "rwm". Raises
+    InvalidArgument for a malformed value or a relative container path.
+    """
     parts = text.split(":")
     if len(parts) > 3 or not parts[0]:
         raise InvalidArgument(f"bad format for path: {text}")
@@ -51,14 +55,22 @@ def is_cdi(text: str) -> bool:
 
 
 def split_devices(specs: list[str]) -> tuple[list[dict[str, str]], list[dict[str, object]]]:
-    """Split `--device` values into mappings and requests for the Container Device Interface."""
+    """Split `--device` values into device mappings and Container Device Interface requests.
+
+    All CDI names share one request. Raises InvalidArgument for a malformed mapping.
+    """
     mappings = [parse_device(spec) for spec in specs if not is_cdi(spec)]
     names = [spec for spec in specs if is_cdi(spec)]
     return mappings, [{"Driver": "cdi", "DeviceIDs": names}] if names else []
 
 
 def parse_gpus(text: str) -> dict[str, object]:
-    """Parse `all`, a count, or `driver=..,count=..,device=..,capabilities=..,options=..`."""
+    """Parse `all`, a count, or `driver=..,count=..,device=..,capabilities=..,options=..`.
+
+    Returns a DeviceRequest that always has the capability "gpu". `all` is the count -1; without a
+    count or devices, the count is 1. Raises ValueError for an unknown or repeated key or a bad
+    count.
+    """
     request: dict[str, object] = {
         "Driver": "",
         "Count": 0,
@@ -100,8 +112,8 @@ def parse_gpus(text: str) -> dict[str, object]:
 def read_security_options(options: list[str]) -> tuple[list[str], bool]:
     """Return the security options to send, and whether system paths are unmasked.
 
-    A seccomp profile is read from its local file and sent as JSON. Raises InvalidArgument for a
-    malformed option or an unreadable profile.
+    `systempaths=unconfined` is not sent. A seccomp profile is read from its local file and sent as
+    JSON. Raises InvalidArgument for a malformed option or an unreadable profile.
     """
     resolved: list[str] = []
     unmasked = False
@@ -135,6 +147,7 @@ def _read_seccomp_profile(path: str) -> str:
 
 
 def parse_storage_options(options: list[str]) -> dict[str, str]:
+    """Convert `key=value` options to a dict. Raises InvalidArgument for an option without "="."""
     if any("=" not in option for option in options):
         raise InvalidArgument("invalid storage option")
     return {key: value for key, _, value in (option.partition("=") for option in options)}

@@ -20,7 +20,8 @@ NUMERIC_HEALTH_FIELDS = {
 def read_healthcheck(flags: Flags) -> dict[str, object] | None:
     """Return the health check from the flags, with durations in nanoseconds, or None.
 
-    Raises InvalidArgument for a negative value or a conflict with --no-healthcheck.
+    Empty and zero values count as not given. --no-healthcheck gives `{"Test": ["NONE"]}`. Raises
+    InvalidArgument for a negative value or a conflict with --no-healthcheck.
     """
     command = flags.get_text("health-cmd")
     numbers = {name: flags.get_int(name) for name in NUMERIC_HEALTH_FIELDS}

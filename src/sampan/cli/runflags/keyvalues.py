@@ -21,6 +21,10 @@ def read_env_file(path: str) -> list[str]:
 
 
 def _read_file(path: str) -> list[str]:
+    """Return the file's lines, split at LF, CRLF or CR.
+
+    Raises InvalidArgument if the file is unreadable or is not text.
+    """
     try:
         with open(path, "rb") as file:
             text = decode_text(file.read())
@@ -33,6 +37,11 @@ def _read_file(path: str) -> list[str]:
 
 
 def _parse_lines(path: str, lines: list[str], environment: dict[str, str]) -> list[str]:
+    """Return the NAME=value entries, without leading whitespace, comments and empty lines.
+
+    A bare NAME takes its value from `environment`, or is omitted. Raises InvalidArgument for a name
+    that is empty or contains whitespace.
+    """
     entries: list[str] = []
     for line in lines:
         text = line.lstrip()
@@ -60,7 +69,8 @@ def read_environment(files: list[str], flag_values: list[str]) -> list[str]:
 def read_labels(files: list[str], flag_values: list[str]) -> dict[str, str]:
     """Merge the `key=value` lines of label files with `flag_values`, which take precedence.
 
-    Raises InvalidArgument if a file is unreadable or malformed.
+    The result is sorted by key. A bare key is skipped in a file and has an empty value in a flag.
+    Raises InvalidArgument if a file is unreadable, malformed or fails `check_label_file`.
     """
     contents = [(path, _read_file(path)) for path in files]
     entries = [entry for path, lines in contents for entry in _parse_lines(path, lines, {})]

@@ -69,7 +69,12 @@ class _MountBuilder:
         self.options: dict[str, dict[str, Any]] = {}
 
     def add_field(self, field: str) -> None:
-        """Apply one `key=value` field of a `--mount` flag."""
+        """Apply one `key=value` field of a `--mount` flag.
+
+        A bare boolean key means true. A source that starts with "." is made absolute. Raises
+        ValueError for an unknown key, or a value that is empty, invalid or surrounded by
+        whitespace.
+        """
         name, equals, value = field.partition("=")
         key = name.lower()
         if not equals and key not in _BOOLEAN_KEYS:
@@ -93,6 +98,7 @@ class _MountBuilder:
             raise ValueError(f"unexpected key '{key}' in '{field}'")
 
     def _set_option(self, key: str, value: str) -> None:
+        """Store a type-specific option in its API section. Raises ValueError for a bad value."""
         section, name = _OPTIONS[key]
         options = self.options.setdefault(section, {})
         if key in _BOOLEAN_KEYS:
@@ -117,7 +123,11 @@ class _MountBuilder:
             options[name] = value
 
     def build(self) -> dict[str, object]:
-        """Validate the collected fields and return the mount in the API's form."""
+        """Validate the collected fields and return the mount in the API's form.
+
+        Raises ValueError for a missing target, an option of another mount type, or `bind-recursive`
+        without the options that it needs.
+        """
         if not self.fields.get("Target"):
             raise ValueError("target is required")
         for section, mount_type in _MOUNT_TYPE_BY_OPTIONS.items():
@@ -173,7 +183,8 @@ def parse_mount(text: str) -> dict[str, object]:
 def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:
     """Split `-v` values into binds (of a host path or named volume) and anonymous volumes.
 
-    A source that starts with "." is made absolute. Raises InvalidArgument for a malformed value.
+    A source that starts with "." is made absolute, and duplicates are removed. Raises
+    InvalidArgument for a malformed value.
     """
     binds: list[str] = []
     anonymous: dict[str, object] = {}

@@ -55,7 +55,10 @@ class RequestedNetwork:
 
 
 def parse_network(text: str) -> RequestedNetwork:
-    """Parse one `--network`: a name, or `name=..,alias=..,ip=..`."""
+    """Parse one `--network`: a name, or `name=..,alias=..,ip=..`.
+
+    Raises ValueError if the long form has an invalid field or no name.
+    """
     if "=" not in text:
         return RequestedNetwork(text)
     attachment = RequestedNetwork("")
@@ -70,7 +73,7 @@ def parse_network(text: str) -> RequestedNetwork:
 
 
 def _set_field(attachment: RequestedNetwork, key: str, value: str, field: str) -> None:
-    """Apply one `key=value` field of `--network`'s long form to the attachment."""
+    """Apply one field of `--network`'s long form. Raises ValueError for a bad key or value."""
     if key == "name":
         attachment.name = value
     elif key == "alias":
@@ -95,6 +98,7 @@ def _set_field(attachment: RequestedNetwork, key: str, value: str, field: str) -
 
 
 def parse_mac_address(text: str) -> str:
+    """Return the address in lower case with colons; hyphens are accepted. Raises ValueError."""
     parts = text.split("-" if "-" in text else ":")
     digits = set("0123456789abcdefABCDEF")
     if len(parts) != 6 or not all(len(part) == 2 and set(part) <= digits for part in parts):
@@ -105,7 +109,8 @@ def parse_mac_address(text: str) -> str:
 def list_networks(flags: Flags) -> list[RequestedNetwork]:
     """Return the networks to join. Flags such as --ip and --network-alias apply to the first.
 
-    Raises InvalidArgument for empty, duplicate or conflicting networks and options.
+    Without --network, returns the implicit network "default". Raises InvalidArgument for empty,
+    duplicate or conflicting networks and options.
     """
     networks = [item for item in flags.get_objects("network") if isinstance(item, RequestedNetwork)]
     if not networks:
@@ -135,7 +140,8 @@ def list_networks(flags: Flags) -> list[RequestedNetwork]:
 def _apply_to_first(first: RequestedNetwork, flags: Flags) -> None:
     """Add the alias, link and address flags to the first network, in place.
 
-    Raises InvalidArgument if a flag conflicts with a per-network option.
+    Links are added only to a user-defined network. Raises InvalidArgument if a flag conflicts with
+    a per-network option, and ValueError for an invalid MAC address.
     """
     if first.aliases and flags.get_list("network-alias"):
         raise InvalidArgument(

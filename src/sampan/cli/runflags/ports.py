@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 
 def parse_published(spec: str) -> list[tuple[str, dict[str, str]]]:
-    """Parse one `-p` into pairs of container port and binding. Raises InvalidArgument."""
+    """Parse one `-p`, short or long form, into ("80/tcp", `{"HostIp", "HostPort"}`) pairs.
+
+    A container port range gives one pair per port. Raises InvalidArgument.
+    """
     if "=" in spec:
         spec = _to_short_form(spec)
     return [
@@ -22,7 +25,10 @@ def parse_published(spec: str) -> list[tuple[str, dict[str, str]]]:
 
 
 def _to_short_form(spec: str) -> str:
-    """Convert `published=8080,target=80,protocol=tcp` to `8080:80/tcp`."""
+    """Convert `published=8080,target=80,protocol=tcp` to `8080:80/tcp`.
+
+    A `mode` field is ignored. Raises InvalidArgument for any other field.
+    """
     values = {"protocol": "tcp", "published": "", "target": ""}
     for field in spec.split(","):
         key, equals, value = field.partition("=")
@@ -34,7 +40,10 @@ def _to_short_form(spec: str) -> str:
 
 
 def parse_expose(spec: str) -> list[str]:
-    """Return the container ports of one `--expose`."""
+    """Expand one `--expose` to ports such as "80/tcp".
+
+    Raises InvalidArgument if it is malformed.
+    """
     if ":" in spec:
         raise InvalidArgument(f"invalid port format for --expose: {spec}")
     number, _, protocol = spec.partition("/")

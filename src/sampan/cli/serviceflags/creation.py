@@ -72,7 +72,12 @@ def _list_ports(flags: Flags, name: str) -> list[Document]:
 
 
 def _make_mode(flags: Flags) -> Document:
-    """Build a new service's mode (replicated, global or a job) from the flags."""
+    """Build a new service's mode (replicated, global or a job) from the flags.
+
+    The default is replicated with one replica, or replicated-job with --schedule. A job's
+    concurrency and total completions default to each other, or to 1. Raises Exit for an unknown
+    mode or a flag that the mode does not allow.
+    """
     default = "replicated-job" if flags.get_text("schedule") else "replicated"
     mode_name = flags.get_text("mode") if flags.is_set("mode") else default
     if mode_name not in _MODES:
@@ -111,7 +116,11 @@ def _apply_job_rules(spec: Document) -> None:
 
 
 def _make_container_spec(flags: Flags, args: list[str]) -> Document:
-    """Build a service's ContainerSpec from the flags, the image and its arguments."""
+    """Build a service's ContainerSpec from the flags, the image and its arguments.
+
+    Reads the --env-file files; the last value of a variable wins. Empty fields are omitted, except
+    `Init` (false) and `DNSConfig`.
+    """
     added, dropped = merge_capabilities(flags.get_list("cap-add"), flags.get_list("cap-drop"), {})
     environment = read_environment(flags.get_list("env-file"), flags.get_list("env"))
     variables = {pair.partition("=")[0]: pair for pair in environment}

@@ -56,8 +56,9 @@ def resolve_files(client: Client, kind: str, requested: list[Document]) -> list[
 def pin_image(context: Context, spec: Document) -> str:
     """Write the image's digest and platforms into `spec`, unless the image has a digest.
 
-    If the registry lookup fails, returns a warning for the caller to print; otherwise returns "".
-    Raises BadReference for an invalid image name.
+    The name is shortened and the tag defaults to "latest", even if the registry lookup fails. In
+    that case, returns a warning for the caller to print; otherwise returns "". Raises BadReference
+    for an invalid image name.
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
     image = container["Image"]

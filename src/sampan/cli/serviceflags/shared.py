@@ -135,7 +135,11 @@ def _set_labels(spec: Document, flags: Flags) -> None:
 
 
 def update_port_labels(spec: Document, added: list[Document], removed: list[Document]) -> None:
-    """Move `source=keep` and `proxy-protocol` of added ports into labels that list target ports."""
+    """Move `source=keep` and `proxy-protocol` of added ports into labels that list target ports.
+
+    Changes `spec` and `added` in place. Earlier entries for added and removed ports are dropped, as
+    is a label that becomes empty.
+    """
     port_labels = [port.pop(LABEL_FIELD, "") for port in added]
     for label in _PORT_LABELS:
         labelled = [
@@ -147,7 +151,10 @@ def update_port_labels(spec: Document, added: list[Document], removed: list[Docu
 def _update_port_label(
     spec: Document, label: str, labelled: list[Document], changing: list[Document]
 ) -> None:
-    """Remove the `changing` ports from a label's list in `spec`, then add the `labelled` ones."""
+    """Remove the `changing` ports from a label's list in `spec`, then add the `labelled` ones.
+
+    A changed list is written sorted, as "53/udp,80/tcp"; the label is deleted if it becomes empty.
+    """
 
     def format_port(port: Document) -> str:
         return f"{port['TargetPort']}/{port.get('Protocol') or 'tcp'}"
@@ -166,7 +173,11 @@ def _update_port_label(
 
 
 def _set_health(container: Document, flags: Flags) -> None:
-    """Merge the health check flags into the current check. An empty or zero value unsets."""
+    """Merge the health check flags into the current check.
+
+    An empty or zero value unsets. Disabling the check, or enabling a disabled one, replaces it
+    instead. Raises InvalidArgument for a negative value or a conflict with --no-healthcheck.
+    """
     current = container.get("Healthcheck") or {}
     for name, key in {"health-cmd": "Test", **NUMERIC_HEALTH_FIELDS}.items():
         if flags.is_set(name):
@@ -182,9 +193,11 @@ def _set_health(container: Document, flags: Flags) -> None:
 def merge_capabilities(
     added: list[str], dropped: list[str], container: Document
 ) -> tuple[list[str], list[str]]:
-    """Return the added and dropped capabilities of `container` after this change.
+    """Return the added and dropped capabilities of `container` after this change, sorted.
 
     As with Docker, a flag only cancels an opposite entry, and of two opposite flags adding wins.
+    Names are normalised. RESET first empties its list, and ALL replaces the other names in its
+    list.
     """
     to_add = set(map(normalise_capability, added))
     to_drop = set(map(normalise_capability, dropped))

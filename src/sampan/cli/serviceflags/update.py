@@ -46,6 +46,7 @@ def update_spec(client: Client, spec: Document, flags: Flags) -> None:
 
 
 def _is_changed(flags: Flags, stem: str) -> bool:
+    """Return whether `--STEM-add` or `--STEM-rm` was given."""
     return flags.is_set(f"{stem}-add") or flags.is_set(f"{stem}-rm")
 
 
@@ -64,7 +65,11 @@ def _update_maps(spec: Document, container: Document, flags: Flags) -> None:
 
 
 def _update_container(container: Document, flags: Flags) -> None:
-    """Apply `service update`'s flags that add and remove items to the container spec."""
+    """Apply `service update`'s flags that add and remove items to the container spec.
+
+    Covers groups, devices, hosts, DNS, environment variables, mounts, ulimits and capabilities.
+    Raises Exit if added mounts differ for one target.
+    """
     for stem, key in _LIST_FIELDS.items():
         _update_list(container, key, flags, stem)
     if _is_changed(flags, "host"):
@@ -96,7 +101,10 @@ def _update_mounts(container: Document, flags: Flags) -> None:
 
 
 def _update_hosts(container: Document, flags: Flags) -> None:
-    """Apply `--host-rm` and `--host-add`, preserving order because a name's first address wins."""
+    """Apply `--host-rm` and `--host-add`, preserving order because a name's first address wins.
+
+    Removing a bare name removes all its addresses. Duplicate lines are dropped.
+    """
     removed = set(flags.get_list("host-rm"))
     lines = []
     for line in container.get("Hosts") or ():
@@ -110,7 +118,11 @@ def _update_hosts(container: Document, flags: Flags) -> None:
 
 
 def _update_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
-    """Apply `--STEM-add` and `--STEM-rm` to the list `owner[key]`, and sort it."""
+    """Apply `--STEM-add` and `--STEM-rm` to the list `owner[key]`, and sort it.
+
+    An existing entry is not added again; DNS servers sort numerically. Does nothing without either
+    flag.
+    """
     if _is_changed(flags, stem):
         removed = flags.get_list(f"{stem}-rm")
         entries = [entry for entry in owner.get(key) or () if entry not in removed]
@@ -119,7 +131,7 @@ def _update_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
 
 
 def _make_address_key(text: str) -> tuple[int, int, str]:
-    """Return a key that sorts IP addresses by value, IPv4 first."""
+    """Return a key that sorts IP addresses by value: other text first, then IPv4, then IPv6."""
     if not is_address(text):
         return 0, 0, text
     address = ip_address(text)
@@ -138,7 +150,11 @@ def _update_by_name(
 
 
 def _update_file_references(client: Client, container: Document, flags: Flags) -> None:
-    """Apply the `-add` and `-rm` flags of secrets and configs, resolving added names to IDs."""
+    """Apply the `-add` and `-rm` flags of secrets and configs, resolving added names to IDs.
+
+    An added reference replaces one with the same name and target. Raises Exit for an unknown added
+    name or a target that is added twice.
+    """
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
         added = flags.get_objects(f"{kind}-add")
         removed = flags.get_list(f"{kind}-rm")
@@ -160,6 +176,7 @@ def _update_file_references(client: Client, container: Document, flags: Flags) -
 
 
 def _get_target(reference: Document) -> object:
+    """Return the file name of a secret or config reference, or None if it has no file."""
     return (reference.get("File") or {}).get("Name")
 
 
@@ -195,13 +212,14 @@ def _update_task(client: Client, task: Document, flags: Flags) -> None:
 
 
 def _get_resource_kind(resource: Document) -> object:
+    """Return the kind of a discrete generic resource, or None for a named resource."""
     return (resource.get("DiscreteResourceSpec") or {}).get("Kind")
 
 
 def _update_networks(client: Client, task: Document, flags: Flags) -> None:
     """Apply `--network-rm` and `--network-add`, resolving names to IDs through the engine.
 
-    Raises Exit if an added network is already attached.
+    The result is sorted by ID. Raises Exit if an added network is already attached.
     """
 
     def resolve_id(name: str) -> str:
@@ -223,7 +241,11 @@ def _update_networks(client: Client, task: Document, flags: Flags) -> None:
 
 
 def _update_ports(spec: Document, flags: Flags) -> None:
-    """Apply `--publish-add` and `--publish-rm` to the service's ports and port labels."""
+    """Apply `--publish-add` and `--publish-rm` to the service's ports and port labels.
+
+    Duplicates are merged, and the ports are sorted by published port. Does nothing without either
+    flag.
+    """
     added: list[Document] = []
     for ports in flags.get_objects("publish-add"):
         assert isinstance(ports, list)
@@ -262,5 +284,6 @@ def _select_ports(ports: list[Document], text: str) -> list[Document]:
 
 
 def _make_port_key(port: Document) -> tuple[object, str, str]:
+    """Return (target port, protocol, publish mode), with the defaults "tcp" and "ingress"."""
     mode = port.get("PublishMode") or "ingress"
     return port.get("TargetPort"), port.get("Protocol") or "tcp", mode

@@ -17,7 +17,7 @@ _PROTOCOLS = frozenset({"tcp", "udp", "sctp"})
 
 
 def _parse_pairs(text: str) -> list[tuple[str, str]]:
-    """Split `key=value,...` into pairs with lower-case keys."""
+    """Split `key=value,...` into stripped pairs with lower-case keys; each field needs a "="."""
     pairs = []
     for field in split_fields(text):
         key, equals, value = field.partition("=")
@@ -28,7 +28,7 @@ def _parse_pairs(text: str) -> list[tuple[str, str]]:
 
 
 def parse_ports(text: str) -> list[Document]:
-    """Parse one `--publish` into ports; a range gives several."""
+    """Parse one `--publish` into ports; a range gives several. A host IP address is rejected."""
     if "=" in text:
         return [_parse_long_port(text)]
     from sampan.cli.runflags.ports import parse_published
@@ -50,7 +50,11 @@ def parse_ports(text: str) -> list[Document]:
 
 
 def _parse_long_port(text: str) -> Document:
-    """Parse `--publish`'s long form, `published=80,target=8080,...`, to a port."""
+    """Parse `--publish`'s long form, `published=80,target=8080,...`, to a port.
+
+    Only `target` is required; the defaults are tcp and ingress. Either `source=keep` or
+    `proxy-protocol` may be given, which stores a label name under LABEL_FIELD.
+    """
     port: Document = {"Protocol": "tcp", "PublishMode": "ingress"}
     for key, value in _parse_pairs(text.lower()):
         if key == "protocol":
@@ -107,7 +111,10 @@ def _check_source_options(port: Document) -> None:
 
 
 def parse_service_network(text: str) -> Document:
-    """Parse a `--network` value. Raises InvalidArgument if the name is empty."""
+    """Parse a `--network` value to `{"Target", "Aliases", "DriverOpts"}`, omitting empty fields.
+
+    Other options, such as `ip`, are ignored. Raises InvalidArgument if the name is empty.
+    """
     from sampan.cli.runflags.networks import parse_network
 
     network = parse_network(text)
@@ -122,7 +129,11 @@ def parse_service_network(text: str) -> Document:
 
 
 def parse_file_reference(text: str) -> Document:
-    """Parse a secret's or config's name, or `source=..,target=..,uid=..,gid=..,mode=0400`."""
+    """Parse a secret's or config's name, or `source=..,target=..,uid=..,gid=..,mode=0400`.
+
+    Returns a dict with these five keys. The target defaults to the source, the owner to "0" and the
+    mode to 0444.
+    """
     reference: Document = {
         "source": "",
         "target": "",
@@ -176,7 +187,10 @@ def parse_preference(text: str) -> Document:
 
 
 def parse_command(text: str) -> list[str]:
-    """Split a command into arguments. A backslash escapes any character outside single quotes."""
+    """Split a command into arguments. A backslash escapes any character outside single quotes.
+
+    Raises ValueError for an unclosed quote or a trailing backslash.
+    """
     args = []
     arg: str | None = None
     quote = ""
@@ -209,9 +223,10 @@ def check_removed_port(text: str) -> str:
 
 
 def parse_generic_resource(text: str) -> Document:
-    """Parse `KIND=COUNT`.
+    """Parse `KIND=COUNT` to a discrete generic resource.
 
-    Raises ValueError if malformed, InvalidArgument if COUNT is no integer.
+    Raises ValueError if the value is malformed, and InvalidArgument if COUNT is not a non-negative
+    integer.
     """
     kind, equals, value = text.partition("=")
     if not equals or not kind:
@@ -241,6 +256,10 @@ def parse_removed_host(text: str) -> str:
 
 
 def parse_credential_spec(text: str) -> Document:
+    """Parse `config://`, `file://` or `registry://VALUE` to `{"Config", "File", "Registry"}`.
+
+    The two unused fields are empty strings.
+    """
     kinds = {"config": "Config", "file": "File", "registry": "Registry"}
     kind, separator, value = text.partition("://")
     if not separator or kind not in kinds:

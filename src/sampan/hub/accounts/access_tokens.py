@@ -72,8 +72,9 @@ def create(
     """Create a token, write an audit entry, and return the token with its unhashed value.
 
     `parent_id` is the ID of the token that makes the request ("" for a password or a session): the
-    new token gets at most its scope, and by default its expiry. `repositories` limits the token to
-    these paths, which may contain *. Raises InvalidField, ScopeExceeded, TokenNotFound.
+    new token gets at most its scope and expiry, and by default its expiry. `repositories` limits
+    the token to these paths, which may contain *. Raises InvalidField for an invalid label or path
+    or a past expiry, ScopeExceeded, or TokenNotFound for an unknown parent.
     """
     label = check_label(label)
     now = time.time_ns()
@@ -156,9 +157,10 @@ def edit(
     is_active: bool | None = None,
     parent_id: str = "",
 ) -> AccessToken:
-    """Rename, enable or disable a token. Disabling also disables the tokens it created.
+    """Rename, enable or disable a token, and return it. None leaves a field unchanged.
 
-    Writes an audit entry. `parent_id` is as in `create`. Raises TokenNotFound, InvalidField,
+    Disabling also disables the tokens it created. Writes an audit entry if a field is given.
+    `parent_id`, as in `create`, restricts only enabling. Raises TokenNotFound, InvalidField,
     ScopeExceeded.
     """
     token = get(connection, account_id, token_id)

@@ -87,7 +87,11 @@ def _make_inviter_columns() -> dict[str, str]:
 
 
 def _is_valid(connection: Connection, link: OneTimeLink, organisation: str) -> bool:
-    """Return whether the inviter could still make this invitation."""
+    """Return whether the inviter could still make this invitation; True if it has no inviter.
+
+    The inviter's account must be active and not newer than the invitation, and any access token
+    used must be valid. The inviter must be a hub administrator or own `organisation`.
+    """
     if not link.inviter:
         return True
     if link.stamp:
@@ -118,7 +122,7 @@ def parse_role(role: str) -> OrgRole:
 def list_invitations(
     connection: Connection, organisation: Organisation | None
 ) -> list[OneTimeLink]:
-    """Return the invitations that are valid and not accepted yet, newest first."""
+    """Return the valid, unexpired invitations to `organisation` (None: the hub), newest first."""
     organisation_id = organisation.id if organisation else None
     rows = connection.execute(
         select(login_links)
@@ -174,8 +178,8 @@ def find(connection: Connection, secret: str) -> Invitation:
 def accept(connection: Connection, secret: str, account: Account) -> str:
     """Consume the invitation and add the account to its organisation and team.
 
-    An existing member's role is unchanged. Returns the organisation's name, or "" for an invitation
-    to the hub. Raises LinkExpired or NotFound.
+    An existing member's role is unchanged, and a deleted team is skipped. Returns the
+    organisation's name, or "" for an invitation to the hub. Raises LinkExpired or NotFound.
     """
     invitation = find(connection, secret)
     links.remove(connection, INVITATION, secret)

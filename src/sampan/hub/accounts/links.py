@@ -48,7 +48,7 @@ class LinkExpired(NotFound):
 
 
 def create(connection: Connection, kind: str, **values: object) -> str:
-    """Create a link and return its secret. Also deletes expired links."""
+    """Create a link with the columns `values` and return its secret. Deletes expired links."""
     secret = make_secret()
     connection.execute(delete(login_links).where(login_links.c.expires_ns <= time.time_ns()))
     values |= {"id": str(uuid.uuid4()), "kind": kind, **_make_secret_columns(secret, kind)}
@@ -86,7 +86,11 @@ def get_by_secret(connection: Connection, kind: str, secret: str) -> OneTimeLink
 
 
 def get_account(connection: Connection, kind: str, secret: str) -> Account:
-    """Return the account that a valid link is for. Raises LinkExpired."""
+    """Return the account that a valid link is for.
+
+    Raises LinkExpired if the link is unknown or expired, or the email address has changed. A
+    password link also fails if the account is disabled or its `stamp` has changed.
+    """
     link = get_by_secret(connection, kind, secret)
     account = find_by_id(connection, link.account_id) if link.account_id else None
     if account is None or account.email != link.email:

@@ -128,7 +128,7 @@ ADD_LOGINS = make_step(
     "CREATE INDEX login_links_by_organisation ON login_links (organisation_id)",
 )
 
-# Adds the issuer to a linked login's primary key; people.migrate_issuer fills it in
+# Adds the issuer to a linked login's primary key; identities.migrate_issuer fills it in
 ADD_ISSUERS = make_step(
     "DROP INDEX outside_logins_by_account",
     "ALTER TABLE outside_logins RENAME TO former_outside_logins",

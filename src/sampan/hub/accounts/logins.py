@@ -99,7 +99,12 @@ class Authenticator(Collaborator, kw_only=True):
         return caller
 
     def authenticate_first_factor(self, attempt: LoginAttempt) -> Principal:
-        """Like `authenticate`, but leave asking for a two-factor code to the caller."""
+        """Like `authenticate`, but leave asking for a two-factor code to the caller.
+
+        A valid access token or a cached password bypasses the throttle. A verified password is
+        cached and recorded as a success in the throttle. A token's use is recorded at most once a
+        minute.
+        """
         name = self._resolve_name(attempt.name.strip().lower())
         if attempt.secret.startswith((TOKEN_PREFIX, ORGANISATION_PREFIX)):
             caller = self._find_by_token(name, attempt.secret)
@@ -148,7 +153,7 @@ class Authenticator(Collaborator, kw_only=True):
         return caller.account
 
     def open_session(self, account: Account, sso_session: str = "") -> str:
-        """Record a login and return the id of a new browser session."""
+        """Set the last login time, write an audit entry, and return a new session's id."""
 
         def create_session(connection: Connection) -> str:
             users.record_login(connection, account.id)
@@ -176,17 +181,27 @@ class Authenticator(Collaborator, kw_only=True):
         return self._get_by_claims(self.signer.verify_refresh_token(token))
 
     def issue_api_token(self, caller: Principal) -> str:
-        """Issue a signed API token for the caller's account and scope."""
+        """Sign an API token with the caller's name and scope.
+
+        Raises WrongCredentials if anonymous.
+        """
         account = _get_account(caller)
         return self.signer.sign_api_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def issue_refresh_token(self, caller: Principal) -> str:
-        """Issue a signed refresh token for the caller's account and scope."""
+        """Sign a refresh token with the caller's name and scope.
+
+        Raises WrongCredentials for an anonymous caller.
+        """
         account = _get_account(caller)
         return self.signer.sign_refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def _get_by_claims(self, claims: Claims) -> Principal:
-        """Return the caller for a signed token's claims. Raises BadSignedToken if revoked."""
+        """Return the caller for a signed token's claims.
+
+        Raises BadSignedToken if the account is missing or disabled, its `stamp` has changed, or the
+        access token behind the claims is no longer valid.
+        """
         stamp, _, token_id = claims.stamp.partition(":")
 
         def load_caller(connection: Connection) -> Principal:
@@ -202,7 +217,7 @@ class Authenticator(Collaborator, kw_only=True):
         return self.database.read_now(load_caller)
 
     def _resolve_name(self, login: str) -> str:
-        """Return the account name for what was typed: a name or an email address."""
+        """Return the name of the account with the email address `login`, or else `login` itself."""
         if "@" not in login:
             return login
         account = self.database.read_now(users.find_by_email, login)
@@ -237,7 +252,11 @@ class Authenticator(Collaborator, kw_only=True):
         return account.is_active
 
     def _verify_login(self, account: Account | None, name: str, password: str) -> Account | None:
-        """Return the account if the hub or the directory accepts the password."""
+        """Return the account if the hub or the directory accepts the password, otherwise None.
+
+        The local password is tried first, except for an LDAP account. The directory is asked only
+        if it is responsible for the account, and may raise Unavailable or Unauthenticated.
+        """
         if not (account and account.by_ldap) and self._verify_password(account, password):
             return account
         if self.directory is None or not self.directory.is_responsible_for(account):

@@ -52,7 +52,10 @@ class InvalidField(InvalidArgument):
 
 
 def check_namespace(name: str) -> str:
-    """Return a valid account or organisation name, even `library`. Raises InvalidField."""
+    """Return a valid account or organisation name, even `library`.
+
+    Raises InvalidField if the name is malformed or in RESERVED_NAMES.
+    """
     if not 2 <= len(name) <= 30 or not _NAMESPACE_PATTERN.fullmatch(name):
         raise InvalidField(
             "name",
@@ -95,7 +98,8 @@ def check_email(address: str) -> str:
 def check_password(password: str, *, name: str = "") -> str:
     """Return the password.
 
-    Raises InvalidField if it is too short, too long or too easy to guess.
+    Raises InvalidField if it is too short or too long, has fewer than four distinct characters, or
+    equals `name`, ignoring case.
     """
     if len(password) < MIN_PASSWORD_LENGTH:
         raise InvalidField("password", f"passwords have at least {MIN_PASSWORD_LENGTH} characters")

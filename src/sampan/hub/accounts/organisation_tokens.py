@@ -63,6 +63,7 @@ def create(
 ) -> tuple[OrganisationToken, str]:
     """Create a token, write an audit entry, and return the token with its unhashed value.
 
+    The description is truncated to 255 characters, and the current actor is stored as the creator.
     Raises InvalidField for an invalid label or limits, or an expiry in the past.
     """
     label = check_label(label)
@@ -121,9 +122,9 @@ def list_tokens(
 def edit(
     connection: Connection, organisation: Organisation, token_id: str, **changes: Any
 ) -> OrganisationToken:
-    """Change `label`, `description`, `is_active` or `limits`, and write an audit entry.
+    """Change `label`, `description`, `is_active` or `limits`, and return the updated token.
 
-    Raises TokenNotFound or InvalidField.
+    Writes an audit entry unless `changes` is empty. Raises TokenNotFound or InvalidField.
     """
     token = get(connection, organisation, token_id)
     if "label" in changes:
@@ -147,7 +148,10 @@ def remove(connection: Connection, organisation: Organisation, token_id: str) ->
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
 ) -> Principal | None:
-    """Return the caller for a usable token of the organisation `name`, by value or by id."""
+    """Return the caller for an active, unexpired token of the organisation `name`, or None.
+
+    Looks up `secret` if given, otherwise `token_id`. BUILDS_TOKEN_ID gives the build principal.
+    """
     if token_id == BUILDS_TOKEN_ID:
         return find_build_principal(connection, name)
     condition = rows.c.fingerprint == hash_secret(secret) if secret else rows.c.id == token_id
@@ -164,7 +168,10 @@ def find_caller(
 
 
 def find_build_principal(connection: Connection, name: str) -> Principal | None:
-    """Return the principal for the organisation's builds, with push access to its repositories."""
+    """Return the principal for the organisation's builds, with push access to its repositories.
+
+    Returns None if `name` is not an organisation.
+    """
     condition = (namespaces.c.name == name) & (namespaces.c.kind == ORGANISATION)
     row = connection.execute(
         select(namespaces.c.id, namespaces.c.created_ns).where(condition)
@@ -187,7 +194,7 @@ def _make_caller(
     token_id: str,
     token_limits: tuple[RepositoryLimit, ...],
 ) -> Principal:
-    """Make a caller with a synthetic account that represents the organisation."""
+    """Make a caller with a synthetic account for the organisation and its limits' widest scope."""
     account = Account(
         id=organisation_id,
         name=name,

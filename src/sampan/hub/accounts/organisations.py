@@ -82,9 +82,9 @@ def _select_organisations() -> Select[Any]:
 def create(
     connection: Connection, name: str, *, owner: Account, full_name: str = ""
 ) -> Organisation:
-    """Create an organisation with `owner` as its first member.
+    """Create an organisation with `owner` as its first member and the hub's default visibility.
 
-    Raises InvalidField, NamespaceTaken.
+    `full_name` is truncated to 100 characters. Raises InvalidField, NamespaceTaken.
     """
     namespace_id = create_namespace(connection, name, ORGANISATION)
     connection.execute(
@@ -119,9 +119,9 @@ def require_membership(
 ) -> tuple[Organisation, bool]:
     """Check the caller's membership; return the organisation and whether the caller owns it.
 
-    Hub administrators count as owners. Raises OrganisationNotFound for non-members and tokens
-    without the admin scope, Denied for non-owners if `as_owner` is set, and TwoFactorRequired if
-    required two-factor authentication is missing.
+    Hub administrators count as owners and need no two-factor authentication. Raises
+    OrganisationNotFound for non-members and tokens without the admin scope, Denied for non-owners
+    if `as_owner` is set, and TwoFactorRequired if required two-factor authentication is missing.
     """
     organisation = get(connection, name)
     role = None
@@ -142,6 +142,7 @@ def require_membership(
 
 
 def list_organisations(connection: Connection) -> list[Organisation]:
+    """Return all organisations, sorted by name."""
     query = _select_organisations().order_by(namespaces.c.name)
     return list_records(connection, Organisation, query)
 
@@ -149,6 +150,7 @@ def list_organisations(connection: Connection) -> list[Organisation]:
 def edit(
     connection: Connection, organisation_id: int, *, full_name: str, private_by_default: bool
 ) -> None:
+    """Set the default visibility and the full name, stripped and truncated to 100 characters."""
     connection.execute(
         update(organisations)
         .filter_by(id=organisation_id)
@@ -213,6 +215,7 @@ def find_role(connection: Connection, organisation_id: int, account_id: int) -> 
 
 
 def list_members(connection: Connection, organisation_id: int) -> list[OrganisationMember]:
+    """Return the members sorted by name, each with its sorted team names in this organisation."""
     rows = connection.execute(
         select(
             accounts.c.id,
@@ -261,7 +264,10 @@ def list_members_without_two_factor(connection: Connection, organisation_id: int
 def set_member(
     connection: Connection, organisation: Organisation, account: Account, role: OrgRole
 ) -> None:
-    """Add a member or change their role. Raises LastOwner."""
+    """Add a member or change their role; an unchanged role writes no audit entry.
+
+    Raises LastOwner if the only owner would be demoted.
+    """
     current_role = find_role(connection, organisation.id, account.id)
     if current_role is not role:
         audit_action(

@@ -69,8 +69,8 @@ def _adopt_library(connection: Connection, namespace_id: int, name: str, kind: s
 def check_deletable(connection: Connection, name: str, namespace_id: int) -> None:
     """Check that the namespace can be deleted.
 
-    Raises OwnsRepositories if it has repositories, or UsedByReplicationRule if a replication rule
-    uses it.
+    Raises OwnsRepositories if it has repositories other than pending ones, or UsedByReplicationRule
+    if it is the local source or target of a replication rule.
     """
     condition = (repositories.c.namespace_id == namespace_id) & ~repositories.c.is_pending
     query = select(func.count()).select_from(repositories).where(condition)
@@ -83,7 +83,10 @@ def check_deletable(connection: Connection, name: str, namespace_id: int) -> Non
 
 
 def remove_namespace(connection: Connection, namespace_id: int) -> None:
-    """Delete an empty namespace, with the repositories of its unfinished first pushes."""
+    """Delete a namespace and all its remaining repositories.
+
+    Call `check_deletable` first, so that only those of unfinished first pushes remain.
+    """
     connection.execute(delete(repositories).filter_by(namespace_id=namespace_id))
     connection.execute(delete(namespaces).filter_by(id=namespace_id))
 

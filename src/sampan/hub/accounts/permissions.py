@@ -138,7 +138,10 @@ def _list_account_levels(context: AccessContext) -> list[tuple[Level, str]]:
 
 
 def _limit_to_scope(context: AccessContext, level: Level, reason: str) -> tuple[Level, str]:
-    """Lower a level to the most that the caller's access token allows."""
+    """Lower a level to the most that the caller's access token allows, with the scope as reason.
+
+    The public-read scope gives no access to a private or missing repository.
+    """
     scope = context.scope
     if scope is None:
         return level, reason
@@ -149,7 +152,11 @@ def _limit_to_scope(context: AccessContext, level: Level, reason: str) -> tuple[
 
 
 def decide(context: AccessContext, right: Right) -> AccessDecision:
-    """Decide whether the caller has the right; a missing repository can only be created."""
+    """Decide whether the caller has the right; a missing repository can only be created.
+
+    A push through `by_foreign_name` is always denied. A token with the write scope needs only the
+    write level to create.
+    """
     level, reason = find_level(context)
     if not context.exists and right is not Right.CREATE:
         return AccessDecision(allowed=False, reason="no such repository", hidden=True)

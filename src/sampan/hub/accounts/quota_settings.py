@@ -44,7 +44,10 @@ class PrivateQuotaExceeded(Denied):
 
 
 def find_quota(connection: Connection, name: str, defaults: DefaultQuotas) -> int | None:
-    """Return the storage quota in bytes, or None if unlimited. The namespace need not exist."""
+    """Return the namespace's own storage quota in bytes, or the default; None if unlimited.
+
+    A namespace that does not exist gets the default for organisations.
+    """
     row = connection.execute(
         select(namespaces.c.kind, namespaces.c.quota_bytes).filter_by(name=name)
     ).first()
@@ -76,8 +79,9 @@ def count_used_bytes(connection: Connection, name: str) -> int:
 def check_storage_quota(
     connection: Connection, name: str, defaults: DefaultQuotas, *, extra_bytes: int = 0
 ) -> None:
-    """Raise StorageQuotaExceeded if usage, including this transaction and `extra_bytes`, is over
-    quota.
+    """Raise StorageQuotaExceeded if the used storage plus `extra_bytes` exceeds the quota.
+
+    The used storage includes this transaction's changes.
     """
     quota = find_quota(connection, name, defaults)
     if quota is None:

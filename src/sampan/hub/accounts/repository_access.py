@@ -98,7 +98,7 @@ class MissingRight(Denied):
 
 
 def select_repositories() -> Select[Any]:
-    """Select all repositories but those whose first push is unfinished."""
+    """Select all repositories but pending ones, with the columns `namespace` and `kind` added."""
     return (
         select(repositories, namespaces.c.name.label("namespace"), namespaces.c.kind.label("kind"))
         .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
@@ -125,7 +125,12 @@ def get_repository(connection: Connection, repository_id: int) -> HubRepository:
 def read_access_context(
     connection: Connection, caller: Principal, namespace: str, name: str
 ) -> tuple[HubRepository | None, AccessContext]:
-    """Return the repository, if it exists, and the facts that decide the caller's rights on it."""
+    """Return the repository, if it exists, and the facts that decide the caller's rights on it.
+
+    Previous names are resolved, and a missing repository counts as private. An account that is
+    disabled, or fails the organisation's two-factor requirement, has no roles. An administrator
+    counts as such only in an existing namespace or `library`.
+    """
     repository = find_repository(connection, namespace, name)
     namespace_id = (
         repository.namespace_id if repository else _find_namespace_id(connection, namespace)
@@ -141,7 +146,7 @@ def read_access_context(
             granted = _find_granted_role(connection, repository.id, account.id)
     is_foreign = False
     if repository is not None and repository.namespace != namespace:
-        # Never a repository name.
+        # "-" is never a repository name, so this reads only the caller's role in the namespace.
         _, old_context = read_access_context(connection, caller, namespace, "-")
         is_foreign = not (old_context.owner or old_context.site_admin or old_context.org_role)
     return repository, AccessContext(
@@ -236,7 +241,10 @@ def match_shared_with(account: Account) -> ColumnElement[bool]:
 
 
 def _match_any_role(account_id: int) -> ColumnElement[bool]:
-    """Build the SQL condition for the repositories on which the account has a role."""
+    """Build the SQL condition for the repositories on which the account has a role.
+
+    That is a collaborator or team role, or being an owner or editor of the organisation.
+    """
     by_organisation = select(organisation_members.c.organisation_id).where(
         organisation_members.c.account_id == account_id,
         organisation_members.c.role.in_([OrgRole.OWNER.value, OrgRole.EDITOR.value]),

@@ -30,7 +30,11 @@ class Grant(Struct, frozen=True):
 
 
 def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
-    """Parse repeated `scope` parameters, each of which may hold several scopes."""
+    """Parse repeated `scope` parameters, each of which may hold several scopes.
+
+    Only the first MAX_SCOPES scopes are read. Scopes for one resource are merged, with sorted
+    actions; a scope without a supported action is dropped.
+    """
     requested: dict[tuple[str, str], set[str]] = {}
     for scope in " ".join(values).split()[:MAX_SCOPES]:
         kind, _, rest = scope.partition(":")
@@ -46,7 +50,10 @@ def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
 
 
 def _parse_actions(kind: str, actions: str) -> set[str]:
-    """Return the supported actions in a comma-separated list, expanding `*` for a repository."""
+    """Return the supported actions in a comma-separated list, expanding `*` for a repository.
+
+    For the registry, `*` is the only supported action.
+    """
     requested = set(actions.split(","))
     if kind == REGISTRY:
         return requested & {ALL}
@@ -56,9 +63,10 @@ def _parse_actions(kind: str, actions: str) -> set[str]:
 def make_challenge(
     realm: str, service: str, grants: Iterable[Grant], *, error: str = "", reason: str = ""
 ) -> str:
-    """Make the value of WWW-Authenticate; Docker's clients print its `reason`.
+    """Make a Bearer challenge for WWW-Authenticate, omitting an empty scope, error or reason.
 
-    Names must have been checked: nothing is escaped.
+    `reason` becomes `error_description`, which Docker's clients print. Names must have been
+    checked: nothing is escaped.
     """
     parts = [f'realm="{realm}"', f'service="{service}"']
     scopes = [f"{grant.type}:{grant.name}:{','.join(grant.actions)}" for grant in grants]

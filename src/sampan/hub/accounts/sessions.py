@@ -40,7 +40,7 @@ def open_session(connection: Connection, account: Account, sso_session: str = ""
 
 
 def find_account(connection: Connection, session_id: str) -> Account | None:
-    """Return the account of a session that is still valid."""
+    """Return the session's account, or None if the session is unknown, expired or revoked."""
     row = connection.execute(
         select(sessions).where(
             sessions.c.fingerprint == hash_secret(session_id),

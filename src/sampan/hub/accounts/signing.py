@@ -137,7 +137,10 @@ class Signer:
         return jwt.encode(claims, self._key, algorithm=ALGORITHM, headers={"kid": self.key_id})
 
     def _verify(self, token: str, audience: str) -> Claims:
-        """Verify signature, audience and times, and return the claims. Raises BadSignedToken."""
+        """Verify the key ID, signature, issuer, audience and times, and return the claims.
+
+        Raises BadSignedToken, also for a malformed token.
+        """
         try:
             if jwt.get_unverified_header(token).get("kid") != self.key_id:
                 raise BadSignedToken("signed by another key")
@@ -181,7 +184,10 @@ class Signer:
 
 
 def load_or_create_key(path: Path) -> Ed25519PrivateKey:
-    """Read the key in `path`, creating it first if it is missing. Raises DataLoss."""
+    """Read the Ed25519 key in `path`, creating it with mode 0600 if it is missing.
+
+    Raises DataLoss if the file does not contain such a key.
+    """
     try:
         pem = path.read_bytes()
     except FileNotFoundError:

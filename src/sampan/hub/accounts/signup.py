@@ -43,6 +43,7 @@ class SignUpPolicy:
 
     @property
     def is_open(self) -> bool:
+        """True if people can sign up, with or without approval."""
         return self.policy != CLOSED
 
     def check_open(self) -> None:

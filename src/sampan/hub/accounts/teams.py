@@ -37,6 +37,7 @@ class TeamExists(AlreadyExists):
 
 
 def _select_teams(organisation_id: int) -> Select[Any]:
+    """Select the organisation's teams, each with its member count as `members`."""
     members = select(func.count()).where(team_members.c.team_id == teams.c.id).scalar_subquery()
     return select(teams, members.label("members")).where(teams.c.organisation_id == organisation_id)
 
@@ -44,7 +45,10 @@ def _select_teams(organisation_id: int) -> Select[Any]:
 def create(
     connection: Connection, organisation: Organisation, name: str, description: str = ""
 ) -> Team:
-    """Create a team and write an audit entry. Raises InvalidField, TeamExists."""
+    """Create a team and write an audit entry.
+
+    Raises InvalidField, TeamExists. The description is stripped and truncated to 255 characters.
+    """
     check_team(name)
     if find(connection, organisation, name):
         raise TeamExists(name)
@@ -70,11 +74,15 @@ def get(connection: Connection, organisation: Organisation, name: str) -> Team:
 
 
 def list_teams(connection: Connection, organisation_id: int) -> list[Team]:
+    """Return the organisation's teams, sorted by name."""
     return list_records(connection, Team, _select_teams(organisation_id).order_by(teams.c.name))
 
 
 def edit(connection: Connection, team: Team, *, name: str, description: str) -> None:
-    """Set the team's name and description. Raises InvalidField, TeamExists."""
+    """Set the team's name and description, without an audit entry.
+
+    Raises InvalidField, TeamExists. The description is stripped and truncated to 255 characters.
+    """
     check_team(name)
     same_name = _select_teams(team.organisation_id).where(teams.c.name == name)
     if has_rows(connection, same_name.where(teams.c.id != team.id)):
@@ -92,7 +100,7 @@ def remove(connection: Connection, team: Team) -> None:
 
 
 def list_members(connection: Connection, team: Team) -> list[tuple[str, str, str]]:
-    """Return name, full name and email address of each member."""
+    """Return the name, full name and email address of each member, sorted by name."""
     rows = connection.execute(
         select(namespaces.c.name, accounts.c.full_name, accounts.c.email)
         .join(accounts, accounts.c.id == namespaces.c.id)
@@ -169,6 +177,7 @@ def list_team_roles(connection: Connection, repository_id: int) -> list[Reposito
 
 
 def list_collaborators(connection: Connection, repository_id: int) -> list[RepositoryRole]:
+    """List each collaborator's role on the repository, sorted by account name."""
     rows = connection.execute(
         select(namespaces.c.name, collaborators.c.role)
         .join(namespaces, namespaces.c.id == collaborators.c.account_id)

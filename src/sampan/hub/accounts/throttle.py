@@ -64,7 +64,10 @@ class TooManyAttempts(Denied):
 
 
 def make_address_key(address: str) -> str:
-    """Return the key under which an address is counted: for IPv6 its /64 network."""
+    """Return the key under which an address is counted: for IPv6 its /64 network.
+
+    An IPv4-mapped address counts as IPv4. Text that is not an address is returned unchanged.
+    """
     try:
         parsed = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
@@ -118,7 +121,11 @@ class Throttle:
             raise TooManyAttempts(wait_s=wait_s)
 
     def _record(self, account: str, address_key: str) -> None:
-        """Count a failure for the account and the address, evicting old entries."""
+        """Count a failure for the account and the address.
+
+        The caller must hold the lock. A count restarts if its last failure is older than WINDOW_S.
+        Evicts the oldest entries beyond MAX_KEYS.
+        """
         now = self._clock()
         for key in (("account", account), ("address", address_key)):
             failures = self._failures.pop(key, None)
@@ -138,7 +145,11 @@ class Throttle:
                 failures.count = max(0, failures.count - 1)
 
     def _compute_wait_s(self, key: tuple[str, str], threshold: int) -> float:
-        """Return the key's remaining delay, which doubles with each failure beyond `threshold`."""
+        """Return the key's remaining delay, or 0 if it has fewer than `threshold` failures.
+
+        The delay runs from the last failure. It starts at 1 s and doubles with each further
+        failure, up to MAX_DELAY_S.
+        """
         failures = self._failures.get(key)
         if failures is None or failures.count < threshold:
             return 0.0

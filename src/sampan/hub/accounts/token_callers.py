@@ -14,7 +14,11 @@ LAST_USED_STEP_NS = 60 * 10**9  # "last used" has one-minute resolution to avoid
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
 ) -> Principal | None:
-    """Return the caller for a usable token of `name`, given by its value or its id."""
+    """Return the caller for a personal or organisation token of `name`, by value or by ID.
+
+    Returns None if the token is unknown, expired, disabled or another's, or its account is
+    disabled.
+    """
     token = access_tokens.find_valid(connection, secret, token_id)
     if token is None:
         return organisation_tokens.find_caller(connection, name, secret=secret, token_id=token_id)
@@ -27,7 +31,8 @@ def find_caller(
 def explain_rejection(connection: Connection, name: str, secret: str, url: str) -> str:
     """Return why a personal token of `name` is rejected, or "" if it is valid or not theirs.
 
-    `url` is the hub's base URL, for links in the message.
+    The reasons are, in order: expired token, disabled token, account suspended by single sign-on,
+    disabled account. `url` is the hub's base URL, for links in the message.
     """
     token = access_tokens.find(connection, secret)
     account = users.find_by_id(connection, token.account_id) if token else None

@@ -98,7 +98,10 @@ class TwoFactorCodes:
         return self._replace_recovery_codes(connection, account.id)
 
     def consume(self, connection: Connection, account: Account, code: str) -> None:
-        """Consume a TOTP code, or a recovery code with an audit entry. Raises WrongCode."""
+        """Consume a TOTP code, or a recovery code with an audit entry.
+
+        Raises WrongCode. Whitespace is ignored, as are letter case and hyphens in a recovery code.
+        """
         if self._consume_totp(connection, account.id, code):
             return
         normalized = "".join(code.lower().replace("-", "").split())
@@ -112,14 +115,17 @@ class TwoFactorCodes:
         audit_action(connection, "user.codes.recovery", account.name, left=remaining.scalar_one())
 
     def renew_recovery_codes(self, connection: Connection, account: Account) -> list[str]:
-        """Replace the recovery codes and return the new ones. Raises TwoFactorNotEnabled."""
+        """Replace the recovery codes, write an audit entry, and return the new codes.
+
+        Raises TwoFactorNotEnabled.
+        """
         if not account.has_codes:
             raise TwoFactorNotEnabled(account.name)
         audit_action(connection, "user.codes.renewed", account.name)
         return self._replace_recovery_codes(connection, account.id)
 
     def _replace_recovery_codes(self, connection: Connection, account_id: int) -> list[str]:
-        """Replace the account's recovery codes, and return the new ones in plain text."""
+        """Replace the account's recovery codes; return the new ones as "xxxx-xxxx-xxxx-xxxx"."""
         connection.execute(delete(recovery_codes).filter_by(account_id=account_id))
         codes = []
         for _ in range(RECOVERY_CODE_COUNT):
@@ -132,7 +138,10 @@ class TwoFactorCodes:
         return codes
 
     def _decrypt(self, sealed: str) -> str:
-        """Decrypt a secret; return "" if sealing.key was lost, so recovery codes still work."""
+        """Decrypt a secret.
+
+        If sealing.key was lost, log an error and return "". Recovery codes then still work.
+        """
         try:
             return self._sealer.unseal(sealed)
         except DataLoss as error:
@@ -140,7 +149,11 @@ class TwoFactorCodes:
             return ""
 
     def _consume_totp(self, connection: Connection, account_id: int, code: str) -> bool:
-        """Return whether the code is current and unused, and if so mark it as used."""
+        """Return whether the code is current and unused, and if so mark it as used.
+
+        Accepts the previous, current or next time step, if it is later than the last one used.
+        Ignores whitespace. Returns False if the account has no readable secret.
+        """
         code = "".join(code.split())
         of_account = second_factors.c.account_id == account_id
         row = connection.execute(select(second_factors).where(of_account)).first()
@@ -197,7 +210,8 @@ class TwoFactorLogin(Collaborator, kw_only=True):
     def authenticate(self, ticket: str, code: str, address: str) -> Account:
         """Consume the code and return the ticket's account.
 
-        Raises TicketExpired, WrongCode or TooManyAttempts.
+        Raises TicketExpired if the ticket is invalid or revoked, or the account is missing or
+        disabled. Raises WrongCode or TooManyAttempts like `consume_code`.
         """
         try:
             claims = self.signer.verify_ticket(ticket)
@@ -210,7 +224,11 @@ class TwoFactorLogin(Collaborator, kw_only=True):
         return account
 
     def consume_code(self, account: Account, code: str, address: str) -> None:
-        """Consume a TOTP or recovery code, auditing failures. Raises WrongCode, TooManyAttempts."""
+        """Consume a TOTP or recovery code.
+
+        Raises WrongCode, TooManyAttempts. A wrong code is audited and counts against the throttle;
+        a correct one resets the account's count of wrong codes.
+        """
         key = f"code:{account.name}"
         self.throttle.check_and_record(key, address)
         try:

@@ -141,9 +141,10 @@ def create(
     full_name: str = "",
     is_admin: bool = False,
 ) -> Account:
-    """Create an account and its namespace, with an audit entry.
+    """Create an account and its namespace, with the hub's default visibility and an audit entry.
 
-    Raises InvalidField, NamespaceTaken.
+    `full_name` is truncated to 100 characters. Raises InvalidField, or NamespaceTaken, also for the
+    name `library`.
     """
     check_email(email)
     if name == OFFICIAL_NAMESPACE:
@@ -165,6 +166,7 @@ def create(
 
 
 def _select_accounts() -> Select[Any]:
+    """Select all accounts, with the derived columns that `Account` needs."""
     factor = second_factors.c
     has_codes = select(factor.account_id).where(factor.account_id == accounts.c.id, factor.is_on)
     return select(
@@ -193,7 +195,10 @@ def find_by_id(connection: Connection, account_id: int) -> Account | None:
 
 
 def find_by_email(connection: Connection, email: str) -> Account | None:
-    """Find the account that confirmed this address, or else the only one that has it."""
+    """Find the account that confirmed this address, or else the only one that has it.
+
+    Ignores letter case. Returns None if several accounts qualify.
+    """
     confirmed_ids = _list_confirmed_ids(connection, email)
     matches = list_by_email(connection, email)
     candidates = [account for account in matches if account.id in confirmed_ids] or matches
@@ -201,7 +206,7 @@ def find_by_email(connection: Connection, email: str) -> Account | None:
 
 
 def list_by_email(connection: Connection, email: str) -> list[Account]:
-    """Return the accounts with this address, those that confirmed it first."""
+    """Return the accounts with this address, ignoring case: confirmed first, then by ID."""
     rows = connection.execute(
         _select_accounts().where(func.lower(accounts.c.email) == email.lower())
     )
@@ -232,7 +237,10 @@ def get(connection: Connection, name: str) -> Account:
 def list_accounts(
     connection: Connection, *, search: str = "", limit: int = 1000, offset: int = 0
 ) -> tuple[list[Account], int]:
-    """Return one page of accounts, sorted by name, and the total match count."""
+    """Return one page of accounts, sorted by name, and the total match count.
+
+    `search` matches a substring of the name, or of the full name ignoring case.
+    """
     condition = or_(
         namespaces.c.name.contains(search, autoescape=True),
         func.lower(accounts.c.full_name).contains(search.lower(), autoescape=True),
@@ -283,7 +291,8 @@ def set_profile(
 ) -> None:
     """Update the profile and write an audit entry.
 
-    Raises InvalidField for an invalid email address.
+    Raises InvalidField for an invalid address. `full_name` and `email` are stripped, and
+    `full_name` is truncated to 100 characters.
     """
     _update(
         connection,
@@ -305,7 +314,10 @@ def set_flags(
     is_active: bool | None = None,
     reason: str = "",
 ) -> None:
-    """Set the given flags; disabling revokes the sessions. `reason` goes into the audit log."""
+    """Set the flags that are not None, with an audit entry for each; disabling revokes sessions.
+
+    `reason` is added to the entry for `is_active`.
+    """
     if is_admin is not None:
         _update(connection, account_id, is_admin=is_admin)
         change = "administrator" if is_admin else "no administrator"
@@ -327,7 +339,7 @@ def _update(connection: Connection, account_id: int, **values: object) -> None:
 
 
 def remove(connection: Connection, name: str) -> None:
-    """Delete the account.
+    """Delete the account and write an audit entry.
 
     Raises UserNotFound, OwnsRepositories, UsedByReplicationRule, LastOwner.
     """

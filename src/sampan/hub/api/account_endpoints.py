@@ -49,7 +49,11 @@ class _LegacyToken(msgspec.Struct, frozen=True):
 
 
 async def log_in(call: ApiCall, given: _LoginBody) -> Json | web.Response:
-    """Return an API token, or a 401 with a ticket if a two-factor code is required."""
+    """Check a password or access token, and return `{"token"}` as `_finish_login` does.
+
+    A password for an account with two-factor authentication gets a 401 with a ticket instead.
+    Raises WrongCredentials, TooManyAttempts.
+    """
     services = call.services
     attempt = LoginAttempt(given.username, given.password, call.address)
     caller = await services.workers.run(services.logins.authenticate_first_factor, attempt)
@@ -59,7 +63,10 @@ async def log_in(call: ApiCall, given: _LoginBody) -> Json | web.Response:
 
 
 def _make_code_challenge(ticket: str, message: str = "") -> web.Response:
-    """Build the 401 response that asks for a two-factor code and carries the ticket."""
+    """Build the 401 that asks for a two-factor code: `{"detail", "message", "login_2fa_token"}`.
+
+    The message defaults to Docker Hub's text.
+    """
     # Docker Hub's text.
     message = message or "Require secondary authentication on MFA enabled account"
     return make_json_response(
@@ -68,7 +75,10 @@ def _make_code_challenge(ticket: str, message: str = "") -> web.Response:
 
 
 async def log_in_with_code(call: ApiCall, given: _TwoFactorBody) -> Json | web.Response:
-    """Exchange a ticket and a two-factor code for an API token; a wrong code gives a 401."""
+    """Exchange a ticket and a two-factor code for `{"token"}`, and audit the login.
+
+    A wrong code gives a 401 with the same ticket. Raises TicketExpired, TooManyAttempts.
+    """
     check = call.services.second_step.authenticate
     ticket = given.login_2fa_token
     try:
@@ -79,7 +89,7 @@ async def log_in_with_code(call: ApiCall, given: _TwoFactorBody) -> Json | web.R
 
 
 async def _finish_login(call: ApiCall, caller: users.Principal) -> Json:
-    """Audit the login and return an API token and, if requested, a refresh token."""
+    """Audit the login and return `{"token"}`, plus "refresh_token" for `?refresh_token=true`."""
     authenticator = call.services.logins
     await call.services.workers.run(authenticator.audit_login, caller)
     body = {"token": authenticator.issue_api_token(caller)}
@@ -89,22 +99,28 @@ async def _finish_login(call: ApiCall, caller: users.Principal) -> Json:
 
 
 async def issue_api_token(call: ApiCall, given: _TokenLoginBody) -> Json:
-    """Exchange a password or access token for an API token, and audit the login."""
+    """Exchange a password or access token for `{"access_token"}`, and audit the login.
+
+    Raises like `Authenticator.authenticate`, so an account with two-factor authentication needs an
+    access token.
+    """
     attempt = LoginAttempt(given.identifier, given.secret, call.address)
     caller = await call.services.workers.run(call.services.logins.authenticate, attempt)
     return {"access_token": (await _finish_login(call, caller))["token"]}
 
 
 async def log_out(call: ApiCall) -> Json:
-    """Acknowledge a logout. API tokens are not stored, so the client must discard its token."""
+    """Return `{"detail": "logged out"}`. API tokens are not stored, so nothing is revoked."""
     return {"detail": "logged out"}
 
 
 async def get_own_account(call: ApiCall) -> Json:
+    """Describe the caller's account, including private fields. Raises Unauthenticated."""
     return serializers.describe_account(call.require_account(), include_private=True)
 
 
 def list_own_organisations(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the caller's organisations, sorted by name. Raises Unauthenticated."""
     memberships = organisations.list_for_account(connection, call.require_account().id)
     return call.paginate(
         [organisation for organisation, _ in memberships], serializers.describe_organisation
@@ -112,6 +128,10 @@ def list_own_organisations(call: ApiCall, connection: Connection) -> Json:
 
 
 def get_profile(call: ApiCall, connection: Connection) -> Json:
+    """Describe the path's user, with private fields only for that user and administrators.
+
+    Needs no login. Raises UserNotFound.
+    """
     account = users.get(connection, call.get_path_param("username"))
     return serializers.describe_account(
         account, include_private=call.caller.id == account.id or call.caller.is_admin
@@ -131,6 +151,7 @@ def disable_two_factor(call: ApiCall, connection: Connection) -> None:
 
 
 def list_tokens(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the caller's tokens, with `active_count`. Requires the admin scope."""
     account = call.require_account(scope=TokenScope.ADMIN)
     paging = call.parse_paging()
     tokens, count, active = access_tokens.list_tokens(connection, account.id, **paging.window)
@@ -139,7 +160,11 @@ def list_tokens(call: ApiCall, connection: Connection) -> Json:
 
 
 def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Json:
-    """Create an access token for the caller, and describe it with its secret."""
+    """Create an access token for the caller, and describe it with its secret.
+
+    Requires the admin scope. The token gets the widest of the given scopes. If the caller uses an
+    access token, that token becomes the parent and limits the expiry.
+    """
     account = call.require_account(scope=TokenScope.ADMIN)
     token, value = access_tokens.create(
         connection,
@@ -159,12 +184,17 @@ def create_legacy_token(call: ApiCall, connection: Connection, given: _LegacyTok
 
 
 def get_token(call: ApiCall, connection: Connection) -> Json:
+    """Describe the caller's token without its secret. Requires the admin scope."""
     account = call.require_account(scope=TokenScope.ADMIN)
     token = access_tokens.get(connection, account.id, call.get_path_param("uuid"))
     return serializers.describe_access_token(token, account)
 
 
 def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
+    """Rename, enable or disable the caller's token, and describe it.
+
+    Requires the admin scope. Disabling also disables the tokens that it created.
+    """
     access_tokens.edit(
         connection,
         call.require_account(scope=TokenScope.ADMIN).id,
@@ -184,7 +214,7 @@ def remove_token(call: ApiCall, connection: Connection) -> None:
 
 
 def _parse_scopes(scopes: list[str]) -> TokenScope:
-    """Return the widest of the scopes, which includes the others. Raises InvalidArgument."""
+    """Return the widest scope. Raises InvalidArgument for an empty list or an unknown scope."""
     order = list(TokenScope)
     try:
         return max((TokenScope(text) for text in scopes), key=order.index)

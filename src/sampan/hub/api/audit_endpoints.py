@@ -15,6 +15,10 @@ _GROUP_LABELS = {
 
 
 def list_logs(call: ApiCall, connection: Connection) -> Json:
+    """Return one page of the namespace's entries, newest first, as `{"logs": [...]}`.
+
+    Filters by the query parameters `action`, `name`, `actor`, `from` and `to`.
+    """
     audit_filter = AuditFilter(
         namespace=call.require_namespace_owner(connection, "account"),
         action=call.query("action"),
@@ -28,6 +32,7 @@ def list_logs(call: ApiCall, connection: Connection) -> Json:
 
 
 def _describe_entry(entry: AuditEntry) -> Json:
+    """Describe an entry; its `data` also has the client address and the token, if known."""
     origin = {"address": entry.address, "token": entry.token}
     return {
         "account": entry.namespace,
@@ -41,7 +46,7 @@ def _describe_entry(entry: AuditEntry) -> Json:
 
 
 def list_actions(call: ApiCall, connection: Connection) -> Json:
-    """Return the kinds of action that the audit log records, by group."""
+    """Return the audited actions as `{"actions": {GROUP: {"label", "actions"}}}`. Owners only."""
     call.require_namespace_owner(connection, "account")
     groups = {
         group: {

@@ -1,4 +1,7 @@
-"""Endpoints for automated builds: the source with its rules, builds, logs."""
+"""Endpoints for automated builds: the source with its rules, builds, logs.
+
+Every endpoint requires the edit right on the path's repository.
+"""
 
 from functools import partial
 
@@ -63,7 +66,10 @@ def _describe_build(build: AutomatedBuild) -> Json:
 
 
 def get_source(call: ApiCall, connection: Connection) -> Json:
-    """Return the build settings, including the decrypted arguments and trigger secret."""
+    """Return the build settings, including the decrypted arguments and trigger secret.
+
+    Raises SourceNotLinked.
+    """
     repository_id = call.require_right(connection).repository.id
     sealer = call.services.automation.sealer
     source = sources.get(connection, repository_id)
@@ -102,10 +108,12 @@ def set_source(call: ApiCall, connection: Connection, given: _Source) -> Json:
 
 
 def unlink(call: ApiCall, connection: Connection) -> None:
+    """Remove the repository's source but keep its builds. Raises SourceNotLinked."""
     sources.unlink(connection, call.require_right(connection).repository.id)
 
 
 def list_all(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the repository's builds."""
     paging = call.parse_paging()
     repository_id = call.require_right(connection).repository.id
     builds, count = queue.list_builds(connection, repository_id, **paging.window)
@@ -113,7 +121,10 @@ def list_all(call: ApiCall, connection: Connection) -> Json:
 
 
 def start(call: ApiCall, connection: Connection, given: _BuildRequest) -> Json:
-    """Queue a build for each rule that matches the ref, and return the builds."""
+    """Queue a build for each rule that matches the ref, and return `{"builds": [...]}`.
+
+    Wakes the build runner after the commit.
+    """
     repository_id = call.require_right(connection).repository.id
     requester = call.caller.name
     build_ids = start_builds(
@@ -128,12 +139,14 @@ def get(call: ApiCall, connection: Connection) -> Json:
 
 
 async def get_log(call: ApiCall) -> web.Response:
+    """Return the log of the path's build as plain text."""
     build = await call.read(partial(_get_build, call))
     text = await call.services.automation.read_log(build.id)
     return web.Response(body=text, content_type="text/plain", charset="utf-8")
 
 
 def cancel(call: ApiCall, connection: Connection) -> Json:
+    """Cancel the path's build and return `{"id"}`. Raises Conflict if it has finished."""
     build = _get_build(call, connection)
     call.cancel_build(connection, build)
     return {"id": build.id}

@@ -48,7 +48,11 @@ class ApiCall(HubRequest):
         return account
 
     async def read_body(self, body_type: type[T]) -> T:
-        """Decode the body: JSON, or a form as `curl -d` sends it. Raises InvalidArgument."""
+        """Decode the body: JSON, or a form as `curl -d` sends it.
+
+        Raises InvalidArgument. An empty body counts as `{}`. JSON that is labelled as a form is
+        still decoded as JSON.
+        """
         data = await self.request.read() or b"{}"
         is_form = self.request.content_type == "application/x-www-form-urlencoded"
         try:
@@ -61,14 +65,20 @@ class ApiCall(HubRequest):
             raise InvalidArgument(f"invalid request body: {error}") from error
 
     def parse_paging(self, default_size: int = DEFAULT_PAGE_SIZE) -> Paging:
-        """Return the page that the query asks for. Raises InvalidArgument."""
+        """Return the page that the query asks for, with its size capped at MAX_PAGE_SIZE.
+
+        Raises InvalidArgument unless `page` and `page_size` are positive integers.
+        """
         values = self.query("page", "1"), self.query("page_size", str(default_size))
         if not all(_NUMBER_PATTERN.fullmatch(text) and int(text) > 0 for text in values):
             raise InvalidArgument("page and page_size must be positive integers")
         return Paging(int(values[0]), min(int(values[1]), MAX_PAGE_SIZE))
 
     def page(self, paging: Paging, count: int, results: Iterable[Any], **extra: Any) -> Json:
-        """Describe one page of `count` results. Raises NotFound past the end."""
+        """Wrap `results`, one page of `count` in total, with page links and the `extra` fields.
+
+        Raises NotFound for a page past the end, except for the first page.
+        """
         if paging.page > 1 and paging.offset >= count:
             raise NotFound("invalid page")
         is_last = paging.offset + paging.size >= count
@@ -86,6 +96,7 @@ class ApiCall(HubRequest):
         return self.page(paging, len(items), map(describe, paging.slice_items(items)))
 
     def _make_page_url(self, paging: Paging, number: int) -> str:
+        """Return the request's absolute URL with `page` and `page_size` replaced."""
         query = {**self.request.query, "page": str(number), "page_size": str(paging.size)}
         return self.base_url + str(self.request.rel_url.with_query(query))
 
@@ -98,6 +109,10 @@ def make_json_response(body: Any, status: int = 200) -> web.Response:
 
 
 def make_error_response(error: SampanError) -> web.Response:
+    """Convert the error to a `{"detail", "message"}` response with the matching status.
+
+    Adds Retry-After for TooManyAttempts, and WWW-Authenticate for a 401.
+    """
     status = get_error_status(error)[0]
     text = describe_error(error)
     response = make_json_response({"detail": text, "message": text}, status)
@@ -109,7 +124,11 @@ def make_error_response(error: SampanError) -> web.Response:
 
 
 def parse_time_ns(text: str, field: str) -> int:
-    """Parse an RFC 3339 time of the field `field`; "" gives 0. Raises InvalidArgument."""
+    """Parse an RFC 3339 time of the field `field`; "" gives 0. Raises InvalidArgument.
+
+    A time without a zone is UTC, and a space is read as "+". The result is truncated to seconds and
+    clamped to 0..MAX_TIME_NS.
+    """
     if not text:
         return 0
     try:
@@ -122,7 +141,10 @@ def parse_time_ns(text: str, field: str) -> int:
 
 
 async def authenticate(request: web.Request, services: HubServices) -> Principal:
-    """Check the request's credentials, if any. Raises Unauthenticated, TooManyAttempts."""
+    """Return the caller for Basic credentials or an API token; ANONYMOUS without credentials.
+
+    Raises Unauthenticated, TooManyAttempts.
+    """
     authorization = parse_authorization(request)
     if authorization.scheme == "basic":
         attempt = decode_basic(request, authorization.value)

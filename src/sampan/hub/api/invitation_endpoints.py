@@ -46,9 +46,11 @@ def _send(call: ApiCall, invitation: Invitation, secret: str) -> Json:
 
 
 async def invite(call: ApiCall, given: _BulkInviteBody) -> Json:
-    """Create and send invitations, unless `dry_run` is set; return a status per invitee.
+    """Create and send invitations, unless `dry_run` is set. Owners only.
 
-    Owners only. Raises TooManyAttempts if the caller exceeds the email rate limit.
+    Returns `{"invitees": [{"invitee", "status", "invite"}]}`, with `invite` only for a created
+    invitation. Raises InvalidArgument for an unknown role or more than MAX_INVITEES, and
+    TooManyAttempts if the caller exceeds the email rate limit.
     """
     account = call.require_account()
     if len(given.invitees) > MAX_INVITEES:
@@ -78,7 +80,11 @@ async def invite(call: ApiCall, given: _BulkInviteBody) -> Json:
 def _invite_one(
     connection: Connection, organisation: Organisation, given: _BulkInviteBody, invitee: str
 ) -> tuple[str, str]:
-    """Invite one person; return Docker Hub's status string, and the link's secret or ""."""
+    """Invite an email address or a user name; return a status, and the link's secret or "".
+
+    The status is "invited", "existing_org_member" or "invalid_email_or_docker_id". A dry run
+    creates nothing and does not validate the address.
+    """
     is_address = "@" in invitee
     account = (users.find_by_email if is_address else users.find)(connection, invitee.lower())
     if account and organisations.find_role(connection, organisation.id, account.id):
@@ -94,6 +100,7 @@ def _invite_one(
 
 
 def list_invitations(call: ApiCall, connection: Connection) -> Json:
+    """Return the organisation's valid invitations as `{"data": [...]}`, unpaged. Owners only."""
     organisation = call.require_ownership(connection)
     pending = invitations.list_invitations(connection, organisation)
     return {"data": [_describe(Invitation(link, organisation.name)) for link in pending]}
@@ -102,9 +109,9 @@ def list_invitations(call: ApiCall, connection: Connection) -> Json:
 def _get_managed_invitation(
     connection: Connection, call: ApiCall
 ) -> tuple[Invitation, Organisation | None]:
-    """Return the path's invitation and its organisation.
+    """Return the path's invitation and its organisation, or None for an invitation to the hub.
 
-    Raises NotFound or Denied if the caller may not change the invitation.
+    Raises NotFound or Denied unless the caller owns the organisation or is a hub administrator.
     """
     invitation = invitations.get(connection, call.get_path_param("id"))
     if invitation.organisation:
@@ -117,12 +124,17 @@ def _get_managed_invitation(
 
 
 def revoke(call: ApiCall, connection: Connection) -> None:
+    """Delete the path's invitation, with an audit entry. Owners and hub administrators only."""
     invitation, organisation = _get_managed_invitation(connection, call)
     invitations.revoke(connection, invitation.link.id, organisation)
 
 
 async def resend(call: ApiCall) -> web.Response | None:
-    """Send the invitation again with a new link, which replaces the old one."""
+    """Send the invitation again with a new link and expiry, and the caller as its inviter.
+
+    Counts against the caller's email rate limit. Returns None, or the invitation with `invite_url`
+    if email is not configured.
+    """
     call.services.post.charge_account(call.require_account().name)
 
     def renew(connection: Connection) -> tuple[Invitation, str]:

@@ -61,6 +61,11 @@ def build_document(endpoints: Iterable[ApiRoute], *, version: str, server: str) 
 
 
 def _describe_operation(endpoint: ApiRoute) -> dict[str, Any]:
+    """Describe a route as an OpenAPI operation, with an ID derived from its method and path.
+
+    An open route has no security, a paged route has paging parameters, and DELETE has no request
+    body.
+    """
     operation_id = re.sub(r"[^a-z0-9]+", "-", f"{endpoint.method}-{endpoint.path}".lower()).strip(
         "-"
     )
@@ -91,11 +96,12 @@ def _describe_operation(endpoint: ApiRoute) -> dict[str, Any]:
 
 
 def _is_paged(endpoint: ApiRoute) -> bool:
+    """Return whether the route is a GET whose summary starts like that of a paged list."""
     return endpoint.method == "GET" and endpoint.summary.startswith(_PAGED_SUMMARY_PREFIXES)
 
 
 def _describe_success(endpoint: ApiRoute) -> dict[str, Any]:
-    """Build the OpenAPI description of a route's successful response."""
+    """Describe a route's successful response: a page, an object, or no content for 204 and HEAD."""
     if endpoint.success == 204 or endpoint.method == "HEAD":
         return {"description": endpoint.summary}
     schema = {"$ref": "#/components/schemas/Page"} if _is_paged(endpoint) else {"type": "object"}
@@ -106,6 +112,7 @@ def _describe_success(endpoint: ApiRoute) -> dict[str, Any]:
 
 
 def _describe_parameter(name: str, location: str, kind: str = "string") -> dict[str, Any]:
+    """Describe an OpenAPI parameter; only a path parameter is required."""
     return {"name": name, "in": location, "required": location == "path", "schema": {"type": kind}}
 
 

@@ -48,7 +48,10 @@ def get_organisation(call: ApiCall, connection: Connection) -> Json:
 
 
 def edit_organisation(call: ApiCall, connection: Connection, given: _OrganisationBody) -> Json:
-    """Set whether the organisation requires two-factor codes of its members."""
+    """Set whether members need two-factor authentication, and describe the organisation.
+
+    `?automation=` decides about webhooks and builds that the change would stop.
+    """
     organisation = call.require_ownership(connection)
     required = given.two_factor_required
     change_two_factor_required(
@@ -58,7 +61,10 @@ def edit_organisation(call: ApiCall, connection: Connection, given: _Organisatio
 
 
 def list_members(call: ApiCall, connection: Connection) -> Json:
-    """Describe a page of the organisation's members, filtered by search text and role."""
+    """Describe a page of the organisation's members, filtered by `search` and `role`.
+
+    Both ignore case; `search` matches the name, full name or email address.
+    """
     search = call.query("search").lower()
     role = call.query("role").lower()
     members = [
@@ -73,7 +79,7 @@ def list_members(call: ApiCall, connection: Connection) -> Json:
 
 
 def export_members(call: ApiCall, connection: Connection) -> web.Response:
-    """Return the organisation's members as a CSV file."""
+    """Return the members as the download members.csv, with formulas escaped. Owners only."""
     members = organisations.list_members(connection, call.require_ownership(connection).id)
     out = io.StringIO()
     writer = csv.writer(out)
@@ -89,7 +95,7 @@ def export_members(call: ApiCall, connection: Connection) -> web.Response:
 
 
 def _escape_formula(cell: str) -> str:
-    """Quote a cell that a spreadsheet would run as a formula."""
+    """Prefix an apostrophe to a cell that a spreadsheet would run as a formula."""
     return f"'{cell}" if cell[:1] in {"=", "+", "-", "@", "\t", "\r"} else cell
 
 
@@ -106,8 +112,9 @@ def parse_automation_choice(call: ApiCall) -> HandoverChoice:
 
 
 def set_member(call: ApiCall, connection: Connection, given: _RoleBody) -> Json:
-    """Add a member or change their role; `parse_automation_choice` decides about affected
-    automation.
+    """Add a member or change their role, and describe the member.
+
+    `?automation=` decides about webhooks and builds that the change would stop.
     """
     role = parse_role(given.role)
     name = call.get_path_param("username")
@@ -118,7 +125,7 @@ def set_member(call: ApiCall, connection: Connection, given: _RoleBody) -> Json:
 
 
 def remove_member(call: ApiCall, connection: Connection) -> None:
-    """Remove a member; `parse_automation_choice` decides about their webhooks and builds."""
+    """Remove a member; `?automation=` decides about their webhooks and builds."""
     change_member(
         connection,
         call.require_ownership(connection),
@@ -129,6 +136,7 @@ def remove_member(call: ApiCall, connection: Connection) -> None:
 
 
 def list_teams(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the organisation's teams, sorted by name. Requires membership."""
     all_teams = teams.list_teams(connection, call.require_membership(connection)[0].id)
     return call.paginate(all_teams, serializers.describe_team)
 
@@ -151,7 +159,7 @@ def get_team(call: ApiCall, connection: Connection) -> Json:
 
 
 def edit_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
-    """Update the team. PUT clears an omitted description; PATCH keeps it."""
+    """Update the team and describe it. PUT clears an omitted description; PATCH keeps it."""
     team = _get_team(call, connection)
     name = team.name if given.name is None else given.name
     fallback = "" if call.request.method == "PUT" else team.description
@@ -167,12 +175,14 @@ def remove_team(call: ApiCall, connection: Connection) -> None:
 
 
 def list_team_members(call: ApiCall, connection: Connection) -> Json:
+    """Return a page of the team's members, each as `{"username", "full_name", "email"}`."""
     members = teams.list_members(connection, _get_team(call, connection))
     fields = ("username", "full_name", "email")
     return call.paginate(members, lambda member: dict(zip(fields, member, strict=True)))
 
 
 def add_team_member(call: ApiCall, connection: Connection, given: _MemberBody) -> Json:
+    """Add an organisation member to the team, unless already in it, and return `{"username"}`."""
     team = _get_team(call, connection)
     teams.add_member(
         connection, call.require_ownership(connection), team, users.get(connection, given.member)

@@ -36,7 +36,11 @@ class _TokenChange(msgspec.Struct, frozen=True):
 
 
 def _make_limits(resources: list[_Resource]) -> list[RepositoryLimit]:
-    """Convert Docker Hub token resources to repository limits. Raises InvalidArgument."""
+    """Convert Docker Hub token resources to repository limits, skipping ALL_PUBLIC_PATH.
+
+    The push scope gives write access, otherwise read. Raises InvalidArgument for an unsupported
+    type or scope, or an invalid path.
+    """
     limits: list[RepositoryLimit] = []
     for resource in resources:
         if (
@@ -56,6 +60,7 @@ def _make_limits(resources: list[_Resource]) -> list[RepositoryLimit]:
 
 
 def list_tokens(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the organisation's tokens, newest first; `total` repeats `count`."""
     paging = call.parse_paging()
     listed_tokens, count = tokens.list_tokens(
         connection, call.require_ownership(connection), **paging.window
@@ -84,6 +89,7 @@ def get_token(call: ApiCall, connection: Connection) -> Json:
 
 
 def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
+    """Change the given fields and describe the token; `resources` replaces all its limits."""
     changes = {
         key: value for key, value in msgspec.structs.asdict(given).items() if value is not None
     }

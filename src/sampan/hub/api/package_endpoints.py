@@ -10,9 +10,11 @@ from sampan.hub.repositories import tags
 
 
 async def list_packages(call: ApiCall) -> Json:
-    """List a tag's packages and vulnerabilities; `?digest=` selects the platform.
+    """List a tag's packages and vulnerabilities; `?digest=` selects a platform (default: first).
 
-    Raises NotFound for an unknown platform or an image that has not been scanned yet.
+    Returns `{"digest", "distribution", "release", "problem", "unchecked", "packages"}`; each
+    package has its vulnerabilities in `faults`. Raises NotFound for an unknown platform or an image
+    that has not been scanned yet.
     """
 
     def load_inventory(connection: Connection) -> tuple[str, ScanResult | None]:
@@ -44,6 +46,10 @@ async def list_packages(call: ApiCall) -> Json:
 
 
 def search_packages(call: ApiCall, connection: Connection) -> Json:
+    """Return a page of the caller's visible images that contain the package `?q=NAME [VERSION]`.
+
+    Raises InvalidArgument if `q` is blank.
+    """
     query = call.query("q")
     paging = call.parse_paging()
     if not query.strip():

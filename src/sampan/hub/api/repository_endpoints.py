@@ -69,6 +69,10 @@ class _Privacy(msgspec.Struct, frozen=True):
 
 
 def list_repositories(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the namespace's repositories that the caller may see, with their sizes.
+
+    `?name=` filters and `?ordering=` sorts; a missing or unknown ordering means `last_updated`.
+    """
     paging = call.parse_paging()
     ordering = _LIST_ORDER.get(call.query("ordering"), "updated")
     namespace = call.get_path_param("namespace")
@@ -85,6 +89,10 @@ def list_repositories(call: ApiCall, connection: Connection) -> Json:
 
 
 def create_repository(call: ApiCall, connection: Connection, given: _NewRepository) -> Json:
+    """Create a repository and return its full object.
+
+    The namespace comes from the path, or else the body, or else is the caller's.
+    """
     repository = edits.create(
         connection,
         call.caller,
@@ -100,6 +108,7 @@ def create_repository(call: ApiCall, connection: Connection, given: _NewReposito
 
 
 def get_repository(call: ApiCall, connection: Connection) -> Json:
+    """Return the repository's full object. Raises RepositoryNotFound if it is missing or hidden."""
     return _describe(call, connection, call.require_readable(connection))
 
 
@@ -129,7 +138,11 @@ def _describe(call: ApiCall, connection: Connection, visible: VisibleRepository)
 
 
 def edit_repository(call: ApiCall, connection: Connection, given: _RepositoryChange) -> Json:
-    """Rename, transfer and update the repository as requested, and return it."""
+    """Rename, transfer and update the repository as requested, and return its full object.
+
+    Updates the descriptions, visibility and immutable tags; omitted fields are unchanged. Requires
+    the edit right.
+    """
     path = call.repository
     quotas = call.services.plan
     if given.name is not None:
@@ -151,13 +164,17 @@ def edit_repository(call: ApiCall, connection: Connection, given: _RepositoryCha
 
 
 def set_privacy(call: ApiCall, connection: Connection, given: _Privacy) -> Json:
+    """Make the repository private or public, and return `{}`. Requires the edit right."""
     repository = call.require_right(connection).repository
     edits.edit(connection, repository, is_private=given.is_private, quotas=call.services.plan)
     return {}
 
 
 async def remove_repository(call: ApiCall) -> Json:
-    """Delete the repository and its unfinished uploads; blobs are left to garbage collection."""
+    """Delete the repository and its unfinished uploads, and return `{}`.
+
+    Blobs are left to garbage collection.
+    """
     call.require_account()
     uploads = await call.write(edits.remove, call.caller, *call.repository)
     await call.services.drop_uploads(uploads)
@@ -172,6 +189,10 @@ def set_star(call: ApiCall, connection: Connection) -> None:
 
 
 def list_tags(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of a readable repository's tags, with their attached artifacts.
+
+    `?name=` filters and `?ordering=` sorts; a missing or unknown ordering means newest first.
+    """
     paging = call.parse_paging()
     repository = call.require_readable(connection).repository
     ordering = _TAG_ORDER.get(call.query("ordering"), "newest")
@@ -187,6 +208,7 @@ def list_tags(call: ApiCall, connection: Connection) -> Json:
 
 
 def get_tag(call: ApiCall, connection: Connection) -> Json:
+    """Describe the path's tag with its platforms and attached artifacts. Requires read access."""
     repository = call.require_readable(connection).repository
     tag = tags.get_tag(connection, repository.id, repository.path, call.get_path_param("tag"))
     attachments_by_tag = attachments.list_for_tags(connection, repository.id, [tag])
@@ -194,6 +216,7 @@ def get_tag(call: ApiCall, connection: Connection) -> Json:
 
 
 def remove_tag(call: ApiCall, connection: Connection) -> None:
+    """Remove the path's tag with `edits.remove_tags`. Requires the right to delete tags."""
     repository = call.require_right(connection, Right.DELETE_TAGS).repository
     services = call.services
     edits.remove_tags(
@@ -202,6 +225,7 @@ def remove_tag(call: ApiCall, connection: Connection) -> None:
 
 
 def search_repositories(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the repositories that match `?query=` and that the caller may see."""
     paging = call.parse_paging()
     repositories, count = catalog.search(
         connection, call.caller, call.query("query"), **paging.window
@@ -215,7 +239,10 @@ def search_repositories(call: ApiCall, connection: Connection) -> Json:
 
 
 def search_index(call: ApiCall, connection: Connection) -> Json:
-    """Serve `docker search`. Raises InvalidArgument unless `n` is from 1 to 100."""
+    """Serve `docker search`: the first `n` (default 25) visible matches for `q`, in the v1 format.
+
+    Raises InvalidArgument unless `n` is from 1 to 100.
+    """
     limit = call.query("n", "25")
     if not (limit.isdecimal() and len(limit) <= 3 and 1 <= int(limit) <= 100):
         raise InvalidArgument("n must be a number from 1 to 100")

@@ -222,6 +222,10 @@ class HubApi:
         self._services = services
 
     def make_routes(self) -> list[web.RouteDef]:
+        """Return the routes of UNSUPPORTED_PATHS and ENDPOINTS, then a 404 for other API paths.
+
+        A GET route does not also serve HEAD.
+        """
         routes = [
             web.route(
                 "*", path, partial(self._dispatch, ApiRoute("*", path, reject_unsupported, ""))
@@ -240,7 +244,12 @@ class HubApi:
         return routes
 
     async def _dispatch(self, endpoint: ApiRoute, request: web.Request) -> web.StreamResponse:
-        """Authenticate the request, call the endpoint's handler, and turn errors into responses."""
+        """Authenticate the request, decode its body, call the handler, and build the response.
+
+        Sets the audit actor. A synchronous handler that writes requires a login. A None result
+        gives an empty body, and any other non-response is sent as JSON. Errors become responses: a
+        disconnect gives 400, and an unexpected exception is logged and gives 500.
+        """
         services = self._services
         try:
             caller = ANONYMOUS if endpoint.open else await authenticate(request, services)

@@ -1,4 +1,7 @@
-"""Endpoints for immutable tags (Docker Hub-compatible) and retention (specific to this hub)."""
+"""Endpoints for immutable tags (Docker Hub-compatible) and retention (specific to this hub).
+
+A repository's endpoints require the edit right, and a namespace's endpoints require ownership.
+"""
 
 import msgspec
 from sqlalchemy import Connection
@@ -19,20 +22,23 @@ class _PatternBody(msgspec.Struct, frozen=True):
 
 
 def set_immutable(call: ApiCall, connection: Connection, given: _ImmutableBody) -> Json:
-    """Set the immutable-tag patterns; enabling without patterns protects all tags."""
+    """Set the immutable-tag patterns and return the repository's full object.
+
+    Enabling without patterns protects all tags; disabling removes the patterns.
+    """
     patterns = (given.immutable_tags_rules or [rules.MATCH_ALL]) if given.immutable_tags else []
     rules.set_immutable(connection, call.require_right(connection).repository.id, patterns)
     return get_repository(call, connection)
 
 
 def verify_immutable(call: ApiCall, connection: Connection, given: _PatternBody) -> Json:
-    """List the tags that a pattern matches."""
+    """Return the tags that a pattern matches, as `{"tags": [...]}`."""
     repository = call.require_right(connection).repository
     return {"tags": rules.list_matching_tags(connection, repository.id, [given.regex])}
 
 
 def get_retention(call: ApiCall, connection: Connection) -> Json:
-    """Describe the repository's retention rule, or else its namespace's."""
+    """Return `{"retention", "is_inherited"}`: the repository's rule, its namespace's, or None."""
     repository = call.require_right(connection).repository
     explicit = rules.read_retention(connection, repository.id)
     inherited = rules.read_namespace_retention(connection, repository.namespace)
@@ -43,14 +49,20 @@ def get_retention(call: ApiCall, connection: Connection) -> Json:
 
 
 def set_retention(call: ApiCall, connection: Connection, given: RetentionRule) -> Json | None:
-    """Set the repository's rule; DELETE removes it, so that the namespace's applies."""
+    """Set the repository's rule and return `{"retention": rule}`.
+
+    DELETE removes the rule, so that the namespace's applies, and returns None.
+    """
     rule = None if call.request.method == "DELETE" else given
     rules.set_retention(connection, call.require_right(connection).repository.id, rule)
     return {"retention": rule} if rule else None
 
 
 def preview_retention(call: ApiCall, connection: Connection, given: RetentionRule) -> Json:
-    """List the tags that a rule would remove and keep now, without changing anything."""
+    """List the tags that a rule would remove and keep now, without changing anything.
+
+    Returns `{"removed": [name], "kept": [{"name", "kept_by"}]}`. The rule is validated first.
+    """
     verdicts = enforcement.preview(
         connection, call.require_right(connection).repository.id, check_rule(given)
     )
@@ -66,6 +78,7 @@ def preview_retention(call: ApiCall, connection: Connection, given: RetentionRul
 
 
 def get_namespace_retention(call: ApiCall, connection: Connection) -> Json:
+    """Return `{"retention": rule}`, with None if the namespace has no rule."""
     name = call.require_namespace_owner(connection, "namespace")
     return {"retention": rules.read_namespace_retention(connection, name)}
 
@@ -73,7 +86,10 @@ def get_namespace_retention(call: ApiCall, connection: Connection) -> Json:
 def set_namespace_retention(
     call: ApiCall, connection: Connection, given: RetentionRule
 ) -> Json | None:
-    """Set the namespace's rule; DELETE removes it."""
+    """Set the namespace's rule and return `{"retention": rule}`.
+
+    DELETE removes the rule and returns None.
+    """
     rule = None if call.request.method == "DELETE" else given
     rules.set_namespace_retention(
         connection, call.require_namespace_owner(connection, "namespace"), rule

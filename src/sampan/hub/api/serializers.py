@@ -21,7 +21,7 @@ from sampan.hub.repositories.tags import Tag, TagPlatform
 
 
 def format_time(time_ns: int | None) -> str | None:
-    """Format a time as RFC 3339, with microseconds and Z."""
+    """Format a time as RFC 3339, with microseconds and Z; None gives None."""
     if time_ns is None:
         return None
     seconds, nanoseconds = divmod(time_ns, 10**9)
@@ -77,6 +77,7 @@ def describe_v1_search_result(repository: HubRepository, *, automated: bool) -> 
 
 
 def describe_tag(repository: HubRepository, tag: Tag, attached: Sequence[AttachedArtifact]) -> Json:
+    """Describe a tag with its platforms (`images`) and its attached artifacts (`attached`)."""
     return {
         "creator": 0,
         "id": 0,
@@ -114,6 +115,11 @@ def _describe_attached(attachment: AttachedArtifact) -> Json:
 
 
 def _describe_image(platform: TagPlatform, tag: Tag) -> Json:
+    """Describe one platform of a tag, with the tag's last pull time.
+
+    A missing architecture is "unknown". A missing OS is "linux" for an image and "unknown"
+    otherwise.
+    """
     return {
         "architecture": platform.architecture or "unknown",
         "features": "",
@@ -130,7 +136,7 @@ def _describe_image(platform: TagPlatform, tag: Tag) -> Json:
 
 
 def describe_account(account: Account, *, include_private: bool = False) -> Json:
-    """Describe an account; `include_private` adds the fields for its owner and administrators."""
+    """Describe an account; `include_private` adds `email` and `is_admin`."""
     body: Json = {
         "id": str(account.id),
         "uuid": str(account.id),
@@ -211,6 +217,7 @@ def describe_organisation(organisation: Organisation) -> Json:
 
 
 def describe_member(member: OrganisationMember) -> Json:
+    """Describe a member, with the role capitalized and the team names in `groups`."""
     return {
         "id": str(member.account_id),
         "username": member.name,

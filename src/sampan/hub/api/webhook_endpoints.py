@@ -1,6 +1,7 @@
 """Webhook endpoints: Docker Hub's pipelines (a name with URLs), and their deliveries.
 
-A pipeline here is one webhook. Its secret is returned only at creation.
+A pipeline here is one webhook. Its secret is returned only at creation. Every endpoint requires the
+edit right on the path's repository.
 """
 
 import msgspec
@@ -28,11 +29,13 @@ class _Pipeline(msgspec.Struct, frozen=True):
 
 
 def _get_webhook(call: ApiCall, connection: Connection) -> Webhook:
+    """Check the edit right and return the path's webhook. Raises NotFound if it is unknown."""
     visible = call.require_right(connection)
     return hooks.get_by_name(connection, visible.repository.id, call.request.match_info["name"])
 
 
 def describe_pipeline(webhook: Webhook) -> Json:
+    """Describe a webhook as a Docker Hub pipeline with one target, without its secret."""
     return {
         "name": webhook.name,
         "slug": webhook.name,
@@ -60,12 +63,16 @@ def describe_delivery(delivery: Delivery) -> Json:
 
 
 def list_all(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the repository's webhooks as pipelines."""
     webhooks = hooks.list_webhooks(connection, call.require_right(connection).repository.id)
     return call.paginate(webhooks, describe_pipeline)
 
 
 def create(call: ApiCall, connection: Connection, given: _Pipeline) -> Json:
-    """Create a webhook and return it with its secret. Exactly one target is required."""
+    """Create a webhook and describe it with its `secret`.
+
+    The name defaults to the target's. Raises InvalidArgument unless there is exactly one target.
+    """
     if len(given.webhooks) != 1:
         raise InvalidArgument("a webhook pipeline has exactly one webhook here")
     visible = call.require_right(connection)
@@ -87,7 +94,7 @@ def remove(call: ApiCall, connection: Connection) -> None:
 
 
 def send_test(call: ApiCall, connection: Connection) -> Json:
-    """Queue a test delivery and return its ID."""
+    """Queue a test delivery, wake the dispatcher after the commit, and return `{"id"}`."""
     webhook = _get_webhook(call, connection)
     base = call.services.automation.config.url
     call.wake_automation()
@@ -95,6 +102,7 @@ def send_test(call: ApiCall, connection: Connection) -> Json:
 
 
 def list_deliveries(call: ApiCall, connection: Connection) -> Json:
+    """Describe a page of the webhook's deliveries, without payloads."""
     paging = call.parse_paging()
     hook = _get_webhook(call, connection)
     listed_deliveries, count = deliveries.list_deliveries(connection, hook.id, **paging.window)
@@ -102,6 +110,7 @@ def list_deliveries(call: ApiCall, connection: Connection) -> Json:
 
 
 def get_delivery(call: ApiCall, connection: Connection) -> Json:
+    """Describe the path's delivery, with its JSON `payload` and its attempts in `history`."""
     delivery = deliveries.get(
         connection, _get_webhook(call, connection).id, call.get_path_param("delivery")
     )
@@ -121,7 +130,7 @@ def get_delivery(call: ApiCall, connection: Connection) -> Json:
 
 
 def replay(call: ApiCall, connection: Connection) -> Json:
-    """Queue a new delivery of the same payload and return its ID."""
+    """Queue a new delivery of the same payload, wake the dispatcher, and return `{"id"}`."""
     delivery = deliveries.get(
         connection, _get_webhook(call, connection).id, call.get_path_param("delivery")
     )

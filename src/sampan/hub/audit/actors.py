@@ -26,7 +26,7 @@ def get_actor() -> AuditActor:
 
 
 def identify_actor(name: str, token_id: str = "") -> None:
-    """Record the verified name and access token of the current request's sender."""
+    """Record the verified name and access token of the request's sender, if inside a request."""
     actor = _current_actor.get()
     if actor is not None:
         actor.name = name

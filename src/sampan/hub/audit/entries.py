@@ -1,6 +1,6 @@
 """Audit log storage: one row per action, written in the action's transaction.
 
-    note(connection, "repo.tag.push", "alice/app", tag="v1", digest="sha256:...")
+    audit_action(connection, "repo.tag.push", "alice/app", tag="v1", digest="sha256:...")
 
 `name` is a repository, an account or an organisation; the owners of its namespace can see the
 entry. Names of actions are Docker Hub's where it has one.
@@ -93,15 +93,17 @@ class AuditEntry(Struct, frozen=True):
 
     @property
     def description(self) -> str:
+        """The action's template, filled in; "?" for missing data, the action itself if unknown."""
         _, text = ACTIONS.get(self.action, ("", self.action))
         return text.format_map(_PlaceholderDict({**self.data, "name": self.name}))
 
     @property
     def time(self) -> str:
+        """The time as RFC 3339 in UTC, in whole seconds."""
         return f"{datetime.fromtimestamp(self.time_ns // 10**9, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
     def encode_json(self) -> bytes:
-        """Encode the entry as one line of JSON."""
+        """Encode the entry as JSON without a newline, with `time` instead of `id` and `time_ns`."""
         names = ("time", "action", "namespace", "name", "actor", "address", "token", "data")
         return msgspec.json.encode({name: getattr(self, name) for name in names})
 
@@ -122,7 +124,10 @@ class AuditFilter(Struct, frozen=True):
     to_ns: int = 0
 
     def to_condition(self) -> ColumnElement[bool]:
-        """Return the SQL condition that selects the matching entries."""
+        """Return the SQL condition that selects the matching entries.
+
+        `name` also matches names that end in "/NAME". `from_ns` is inclusive and `to_ns` exclusive.
+        """
         columns = audit_log.c
         condition: ColumnElement[bool] = true()
         if self.namespace is not None:
@@ -147,7 +152,11 @@ def audit_action(
     by: AuditActor | None = None,
     **data: object,
 ) -> None:
-    """Add an entry about `name` to the audit log, attributed to `by` or the request's actor."""
+    """Add an entry about `name` to the audit log, attributed to `by` or the request's actor.
+
+    The namespace is the first segment of `name`. The actor's token is stored by its label, or else
+    its ID. Values are stored as strings, truncated to MAX_VALUE_LENGTH.
+    """
     actor = by or get_actor()
     token = ""
     if actor.token_id:
@@ -177,6 +186,7 @@ def audit_repository(connection: Connection, repository_id: int, action: str, **
 
 
 def get_repository_path(connection: Connection, repository_id: int) -> str:
+    """Return the repository's "namespace/name". Raises NoResultFound for an unknown ID."""
     row = connection.execute(
         select(namespaces.c.name, repositories.c.name)
         .join_from(repositories, namespaces)

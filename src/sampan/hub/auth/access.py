@@ -79,7 +79,8 @@ class RegistryAccess(Collaborator, kw_only=True):
     async def authenticate(self, request: web.Request) -> str | None:
         """Return the caller's name, or None for an anonymous token.
 
-        Raises Challenged if credentials are missing or invalid, and TooManyAttempts if throttled.
+        Raises AuthChallenge if credentials are missing or invalid, and TooManyAttempts if
+        throttled.
         """
         claims, caller = await self._read_credentials(request, ())
         if claims is not None:
@@ -91,10 +92,10 @@ class RegistryAccess(Collaborator, kw_only=True):
     async def require(
         self, request: web.Request, repository: str, action: RegistryAction
     ) -> str | None:
-        """Authorize the action and return the caller's name, or None if anonymous.
+        """Authorize the action and return the caller's name, or None for an anonymous token.
 
-        Raises Challenged, TooManyAttempts, RepositoryNotFound or MissingRight. The first request of
-        a push also creates the repository, which can raise StorageQuotaExceeded or
+        Raises AuthChallenge, TooManyAttempts, RepositoryNotFound or MissingRight. The first request
+        of a push also creates the repository, which can raise StorageQuotaExceeded or
         PrivateQuotaExceeded.
         """
         requested = Grant(
@@ -129,7 +130,10 @@ class RegistryAccess(Collaborator, kw_only=True):
     async def filter_listable(
         self, request: web.Request, repositories: Sequence[str]
     ) -> frozenset[str]:
-        """Return the repositories that the caller may see; challenge an anonymous caller."""
+        """Return those of `repositories` that the caller may see.
+
+        Raises AuthChallenge for an anonymous caller or a token without the catalog scope.
+        """
         claims, caller = await self._read_credentials(request, (_CATALOG_GRANT,))
         if claims is not None:
             if _CATALOG_GRANT not in claims.grants:
@@ -145,7 +149,7 @@ class RegistryAccess(Collaborator, kw_only=True):
     ) -> tuple[Claims | None, Principal]:
         """Return (claims, ANONYMOUS) for a Bearer token, or (None, caller) otherwise.
 
-        Also sets the request's audit identity. Raises Challenged or TooManyAttempts.
+        Also sets the request's audit identity. Raises AuthChallenge or TooManyAttempts.
         """
         try:
             authorization = parse_authorization(request)
@@ -169,7 +173,11 @@ class RegistryAccess(Collaborator, kw_only=True):
     def _authorize(
         self, connection: Connection, caller: Principal, repository: str, action: RegistryAction
     ) -> None:
-        """Raise RepositoryNotFound or MissingRight unless the caller may do the action."""
+        """Raise RepositoryNotFound or MissingRight unless the caller may do the action.
+
+        For a missing repository, `list_allowed_actions` decides. MissingRight is raised only if the
+        caller may see the repository.
+        """
         stored_repository, context = read_access_context(
             connection, caller, *split_repository(repository)
         )
@@ -194,7 +202,11 @@ class RegistryAccess(Collaborator, kw_only=True):
 
 
 def _format_push_hint(request: web.Request, name: str, subject: str) -> str:
-    """Return a hint for a refused push: most people forgot their account in the image's name."""
+    """Return the "access denied" reason for a refused push.
+
+    It says that the caller is not logged in or may not push to `name`. For a name without a
+    namespace, the usual mistake, it suggests HOST/USER/NAME.
+    """
     if not subject:
         return "requested access to the resource is denied: you are not logged in"
     if "/" in name:
@@ -218,6 +230,7 @@ def _can_create(request: web.Request) -> bool:
 
 
 def _is_granted(claims: Claims, repository: str, action: RegistryAction) -> bool:
+    """Return whether the token grants the action on the repository, comparing canonical names."""
     return any(
         grant.type == REPOSITORY
         and canonicalize(grant.name) == repository
@@ -227,6 +240,10 @@ def _is_granted(claims: Claims, repository: str, action: RegistryAction) -> bool
 
 
 def _find_caller(connection: Connection, claims: Claims) -> Principal:
+    """Return the current caller behind a registry token; anonymous if its account is missing.
+
+    A token obtained with an access token is also anonymous if that access token is no longer valid.
+    """
     if claims.token_id:
         return find_caller(connection, claims.subject, token_id=claims.token_id) or ANONYMOUS
     account = users.find(connection, claims.subject) if claims.subject else None

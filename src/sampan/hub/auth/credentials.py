@@ -34,7 +34,10 @@ def parse_authorization(request: web.BaseRequest) -> Authorization:
 
 
 def decode_basic(request: web.BaseRequest, value: str) -> LoginAttempt:
-    """Decode the value of Basic credentials. Raises MalformedAuthorization."""
+    """Decode Basic credentials to a login attempt with the client's address and the base URL.
+
+    Raises MalformedAuthorization for invalid base64 or UTF-8, a missing colon, or NUL in the name.
+    """
     try:
         name, colon, secret = base64.b64decode(value, validate=True).decode().partition(":")
     except (binascii.Error, UnicodeDecodeError, ValueError) as error:

@@ -1,8 +1,8 @@
 """The token endpoint that the registry's challenge names.
 
     GET  /token?service=S&scope=X&scope=Y        Basic credentials or none: anonymous
-    POST /token  grant_type=password|issue_refresh_token, service, scope, username, password,
-                 issue_refresh_token, access_type=offline
+    POST /token  grant_type=password|refresh_token, service, scope, username, password,
+                 refresh_token, access_type=offline
 
 The token carries only the requested scopes that the caller is allowed. Requesting more is not an
 error here; the registry rejects the operation later. Invalid credentials are an error and never
@@ -40,7 +40,11 @@ class TokenEndpoint(Collaborator):
         return [web.get("/token", self.get, allow_head=False), web.post("/token", self.post)]
 
     async def get(self, request: web.Request) -> web.Response:
-        """Issue a registry token for the requested scopes, by Basic credentials or none."""
+        """Issue a registry token for the requested scopes, by Basic credentials or none.
+
+        Returns `{"token", "access_token", "expires_in", "issued_at"}`, or 400 for another service,
+        401, 429 or 503. Credentials without a scope (`docker login`) are audited as a login.
+        """
         if request.query.get("service", SERVICE) != SERVICE:
             return _make_error_response(400, "unknown service")
         try:
@@ -54,7 +58,11 @@ class TokenEndpoint(Collaborator):
         return _make_response({"token": token, "access_token": token, **_make_time_fields()})
 
     async def post(self, request: web.Request) -> web.Response:
-        """Issue a registry token for an OAuth2 form with a password or a refresh token."""
+        """Issue a registry token for an OAuth2 form with a password or a refresh token.
+
+        Responds like `get`, and also echoes `scope`. A given refresh token is echoed; otherwise
+        `access_type=offline` issues one.
+        """
         form = await request.post()
         fields = {key: value for key, value in form.items() if isinstance(value, str)}
         if fields.get("service", SERVICE) != SERVICE:
@@ -72,7 +80,10 @@ class TokenEndpoint(Collaborator):
         return _make_response({**body, **_make_time_fields()})
 
     async def _authenticate_basic(self, request: web.Request) -> Principal:
-        """Return the caller that the Basic credentials prove, or ANONYMOUS if absent."""
+        """Return the caller that the Basic credentials prove, or ANONYMOUS if absent.
+
+        Raises Unauthenticated for wrong credentials or another scheme, and TooManyAttempts.
+        """
         authorization = parse_authorization(request)
         if not authorization.scheme:
             return ANONYMOUS
@@ -82,7 +93,10 @@ class TokenEndpoint(Collaborator):
         return await self.workers.run(self.authenticator.authenticate, attempt)
 
     async def _authenticate_grant(self, request: web.Request, fields: dict[str, str]) -> Principal:
-        """Return the caller that the OAuth2 form's password or refresh token proves."""
+        """Return the caller that the OAuth2 form's password or refresh token proves.
+
+        Raises Unauthenticated for wrong credentials or another `grant_type`, and TooManyAttempts.
+        """
         match fields.get("grant_type"):
             case "password":
                 attempt = LoginAttempt(

@@ -39,7 +39,10 @@ class CreationPolicy(Struct, frozen=True):
 def limit_grants(
     connection: Connection, caller: Principal, requested: Iterable[Grant]
 ) -> tuple[Grant, ...]:
-    """Restrict the requested grants to the caller's rights, dropping those left empty."""
+    """Restrict the requested grants to the caller's rights, dropping those left empty.
+
+    The only registry grant is the catalog, which any signed-in caller gets.
+    """
     limited = []
     for grant in requested:
         if grant.type == REGISTRY:
@@ -78,7 +81,11 @@ async def ensure_repository(database: HubDatabase, repository: str, policy: Crea
 
 
 def _create_repository(connection: Connection, repository: str, policy: CreationPolicy) -> None:
-    """Create the repository unless it exists, within its namespace's quotas."""
+    """Create a pending repository or update its visibility, unless it is established.
+
+    It is private if `policy`, or else the owner's or the hub's default, says so. Raises
+    StorageQuotaExceeded if no storage is left, or PrivateQuotaExceeded.
+    """
     namespace = split_repository(repository)[0]
     owner_defaults = (
         select(table.c.private_by_default)

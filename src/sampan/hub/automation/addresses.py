@@ -72,7 +72,10 @@ class AddressGuard:
         self._resolve = resolve
 
     def is_permitted(self, address: Address) -> bool:
-        """Return whether the address is public or in an allowed network."""
+        """Return whether the address is public or in an allowed network.
+
+        An IPv6 address that embeds IPv4 addresses is permitted only if those are.
+        """
         if any(address in network for network in self._allowed):
             return True
         candidates = list_embedded_ipv4(address)
@@ -84,7 +87,10 @@ class AddressGuard:
         return is_public(address)
 
     async def resolve_permitted(self, host: str, port: int) -> str:
-        """Resolve the host and return a permitted address. Raises AddressRefused, HostUnknown."""
+        """Resolve the host and return its first permitted address.
+
+        Raises AddressRefused if there is none, and HostUnknown if resolving fails or times out.
+        """
         try:
             async with asyncio.timeout(RESOLVE_TIMEOUT_S):
                 addresses = await self._resolve(host.strip("[]"), port)
@@ -102,6 +108,7 @@ class AddressGuard:
 
 
 def is_public(address: Address) -> bool:
+    """Return whether the address is global unicast and not a metadata or other blocked address."""
     return (
         address.is_global
         and not address.is_multicast

@@ -50,7 +50,8 @@ class PostOutcome(Struct, frozen=True):
 def check_url(text: str) -> str:
     """Validate a webhook URL and return it without surrounding whitespace.
 
-    Raises InvalidWebhookUrl.
+    Raises InvalidWebhookUrl unless it is a printable http or https URL of at most MAX_URL_LENGTH,
+    with a host and without spaces, credentials or port 0. Does not resolve the host.
     """
     text = text.strip()
     if not text.isprintable() or " " in text or len(text) > MAX_URL_LENGTH:
@@ -108,7 +109,10 @@ class WebhookSender:
     async def _post_following_redirects(
         self, url: str, body: bytes, headers: Mapping[str, str]
     ) -> tuple[int, bytes]:
-        """POST the body, following redirects; return the status and a body excerpt."""
+        """POST the body, following only 307 and 308; return the status and a body excerpt.
+
+        Raises InvalidWebhookUrl for an invalid URL, a refused redirect or more than MAX_REDIRECTS.
+        """
         for _ in range(MAX_REDIRECTS + 1):
             status, excerpt, location = await self._post_once(check_url(url), body, headers)
             if status not in _FOLLOWED_STATUSES or not location:
@@ -147,6 +151,7 @@ class WebhookSender:
 
 
 def _format_host(url: URL) -> str:
+    """Return the URL's host, in brackets if it is an IPv6 address."""
     host = url.host or ""
     return f"[{host}]" if ":" in host else host
 
@@ -162,6 +167,10 @@ def _check_redirect(url: str, location: str) -> str:
 
 
 def _describe_error(error: Exception) -> str:
+    """Return a short reason for a certificate, connect or disconnect error.
+
+    For other errors, returns the message or else the type's name.
+    """
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return f"certificate not accepted: {error.certificate_error}"
     if isinstance(error, aiohttp.ClientConnectorError):

@@ -105,7 +105,10 @@ def list_automations(
     repository_id: int | None = None,
     holder: str = "",
 ) -> list[AutomationEntry]:
-    """Return the sources and active webhooks, also those whose holder has lost the right."""
+    """Return the sources and active webhooks, also those whose holder has lost the right.
+
+    Only the given filters apply. The result is sorted by namespace, repository and name.
+    """
     hooks = select(
         webhooks.c.repository_id,
         webhooks.c.id,
@@ -148,7 +151,10 @@ def list_automations(
 def list_tokens_created_by(
     connection: Connection, creator: str, namespace_id: int | None
 ) -> list[str]:
-    """Return the labels of tokens that `creator` made for organisations they still own."""
+    """Return the enabled tokens that `creator` made for organisations they still own.
+
+    Each is "ORGANISATION: LABEL", sorted. The list is empty if the creator's account is disabled.
+    """
     member = organisation_members.c
     person = namespaces.alias()
     query = (
@@ -175,11 +181,11 @@ def change_rights(
     namespace_id: int | None = None,
     holder: str = "",
 ) -> list[AutomationEntry]:
-    """Call `change`, and return the webhooks and builds that it stops, auditing each.
+    """Call `change`, and return the webhooks and builds that it stops, auditing and logging each.
 
     With TAKE, those in an organisation's repositories are handed over to it instead. With ASK,
     raises AutomationWouldStop if anything would stop or an organisation token created by `holder`
-    would outlive the holder's ownership.
+    would outlive the holder's ownership; the caller's transaction must then roll back.
     """
     authorized = list_authorized(connection, namespace_id=namespace_id, holder=holder)
     tokens = (

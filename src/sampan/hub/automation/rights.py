@@ -55,7 +55,8 @@ def require_holder(
 ) -> tuple[Principal, HubRepository]:
     """Return `holder` as a caller, with the repository, if they may still change it.
 
-    Raises HolderLostAccess; RepositoryNotFound for a repository that has just been removed.
+    The repository's own organisation always may, and acts as its build principal. Raises
+    HolderLostAccess; RepositoryNotFound for a repository that has just been removed.
     """
     repository = get_repository(connection, repository_id)
     if holder == repository.namespace and (owner := find_build_principal(connection, holder)):

@@ -39,7 +39,7 @@ class SecretSealer:
 
 
 def load_sealer(root: Path) -> SecretSealer:
-    """Read sealing.key, creating it if it is missing. Blocks. Raises DataLoss."""
+    """Read sealing.key, creating it if it is missing. Blocks. Raises DataLoss if it is invalid."""
     path = root / KEY_FILE
     try:
         key = path.read_bytes()

@@ -80,7 +80,10 @@ class Automation:
         return self._engine is not None
 
     def start(self, tasks: TaskGroup) -> None:
-        """Start sending webhooks and running builds, until the task group is cancelled."""
+        """Start sending webhooks and, if an engine is configured, running builds and polling.
+
+        The tasks run until the task group is cancelled.
+        """
         self.dispatcher = WebhookDispatcher(
             database=self.database,
             sealer=self.sealer,
@@ -118,12 +121,16 @@ class Automation:
     def link(
         self, connection: Connection, visible: VisibleRepository, caller: Principal, url: str
     ) -> None:
-        """Link the repository to a git source, in the caller's or its organisation's name."""
+        """Link the repository to a git source, in the caller's or its organisation's name.
+
+        Raises BadSourceUrl.
+        """
         remote = parse_remote(url, self._checkout.directories)
         holder = choose_source_holder(visible, caller)
         sources.link(connection, visible.repository.id, remote, holder=holder, sealer=self.sealer)
 
     async def read_log(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
+        """Return up to `size` bytes of the build's log from `offset`; empty if there is no log."""
         return await self.workers.run(self.logs.read, build_id, offset, size)
 
     def wake(self) -> None:
@@ -134,6 +141,7 @@ class Automation:
             self.runner.wake()
 
     def cancel_running(self, build_id: int) -> None:
+        """Stop a build that runs in this process; do nothing if there is no runner."""
         if self.runner is not None:
             self.runner.cancel(build_id)
 
@@ -141,7 +149,11 @@ class Automation:
         return [web.post("/hooks/{trigger}", self._handle_trigger)]
 
     async def _handle_trigger(self, request: web.Request) -> web.Response:
-        """Handle a git server's push webhook; respond with 202 if builds were queued."""
+        """Handle a git server's push webhook; return `{"builds": IDs}`, with 202, or 200 if empty.
+
+        An unknown trigger and a bad signature are logged and get the same 403. A bad payload gets
+        400, and any other SampanError 503.
+        """
         try:
             build_ids = await self._process_trigger(request)
         except (Unauthenticated, NotFound) as error:
@@ -155,7 +167,11 @@ class Automation:
         return web.json_response({"builds": build_ids}, status=202 if build_ids else 200)
 
     async def _process_trigger(self, request: web.Request) -> list[int]:
-        """Authenticate a git server's webhook, queue its builds, and return their IDs."""
+        """Authenticate a git server's webhook, queue its builds, wake the runner; return the IDs.
+
+        Raises SourceNotLinked for an unknown trigger, InvalidArgument for a bad body, and
+        InvalidTriggerSignature, also if the holder has lost access.
+        """
         source = await self.database.read(sources.find_by_trigger, request.match_info["trigger"])
         if source is None:
             raise sources.SourceNotLinked

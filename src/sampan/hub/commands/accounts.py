@@ -80,6 +80,7 @@ def organisation_entry(argv: list[str], show: ListFormatter = format_tab_separat
 
 
 def make_user_parser(show: ListFormatter = format_tab_separated) -> argparse.ArgumentParser:
+    """Build the parser for add, passwd, list, remove, quota, invite, codes-off and unlink."""
     parser = make_parser("sampan hub user", "Manage the accounts of a hub")
     subparsers = parser.add_subparsers(metavar="COMMAND", required=True)
     add_command = partial(add_subcommand, subparsers, name_help="the account")
@@ -111,6 +112,7 @@ def make_user_parser(show: ListFormatter = format_tab_separated) -> argparse.Arg
 
 
 def make_organisation_parser(show: ListFormatter = format_tab_separated) -> argparse.ArgumentParser:
+    """Build the parser for add, list, remove, quota, codes, token and member."""
     parser = make_parser("sampan hub org", "Manage the organisations of a hub")
     subparsers = parser.add_subparsers(metavar="COMMAND", required=True)
     add_command = partial(add_subcommand, subparsers, name_help="the organisation")
@@ -172,7 +174,10 @@ def _add_take_over_flag(parser: argparse.ArgumentParser) -> None:
 
 
 def _invite(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Create an invitation for each given email address, and print its link."""
+    """Create an invitation for each address and print the address, a tab and the link.
+
+    Sends no email. Raises BadHubUsage for --team without --org.
+    """
     if args.team and not args.org:
         raise BadHubUsage("--team needs --org")
     base_url = build_config(args).url
@@ -196,7 +201,11 @@ def _parse_quota(text: str) -> int | None:
 
 
 def run(parser: argparse.ArgumentParser, argv: list[str]) -> int:
-    """Parse arguments, open and migrate the database, run the action; return the exit status."""
+    """Parse arguments, open and migrate the database, run the action; return the exit status.
+
+    Errors are printed to stderr: bad usage returns 125, and any other SampanError 1. Only `user
+    add` may create a missing hub.
+    """
     try:
         args = parser.parse_args(argv)
         database = open_database(_require_hub(build_config(args), args.action), Workers())
@@ -215,7 +224,10 @@ def run(parser: argparse.ArgumentParser, argv: list[str]) -> int:
 
 
 def _require_hub(config: HubConfig, action: Action) -> HubConfig:
-    """Return `config` if its hub exists or `action` may create it. Raises NotFound."""
+    """Return `config` if its hub exists or `action` is `user add`.
+
+    Raises NotFound. If `user add` is about to create the hub, prints a notice to stderr.
+    """
     if action is not _add_user:
         check_hub_exists(config)
     elif not config.has_database():
@@ -224,7 +236,11 @@ def _require_hub(config: HubConfig, action: Action) -> HubConfig:
 
 
 def _read_password(args: argparse.Namespace) -> str:
-    """Read and validate a password from stdin or a prompt. Raises InvalidArgument."""
+    """Read one line with --password-stdin, or else prompt twice, and validate the password.
+
+    Raises BadHubUsage without a terminal, and InvalidArgument for a mismatch or an invalid
+    password.
+    """
     if args.password_stdin:
         text = sys.stdin.readline().rstrip("\r\n")
     elif sys.stdin.isatty():
@@ -237,6 +253,7 @@ def _read_password(args: argparse.Namespace) -> str:
 
 
 def _list_users(args: argparse.Namespace, database: HubDatabase) -> None:
+    """Print all accounts with name, email, role (admin or user) and status (active or off)."""
     accounts, _ = database.read_now(users.list_accounts, limit=10**6)
     columns: Columns = {
         "Name": ("NAME", lambda account: account.name),
@@ -248,6 +265,7 @@ def _list_users(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _list_organisations(args: argparse.Namespace, database: HubDatabase) -> None:
+    """Print all organisations, each with its members as "name=role,..."."""
     def load_rows(connection: Connection) -> list[tuple[str, str]]:
         rows = []
         for organisation in organisations.list_organisations(connection):
@@ -264,7 +282,10 @@ def _list_organisations(args: argparse.Namespace, database: HubDatabase) -> None
 
 
 def _create_token(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Create an access token for the organisation, and print its secret value."""
+    """Create an access token for the organisation, and print its secret value.
+
+    By default, it can only pull, covers all the organisation's repositories and never expires.
+    """
     prefix = f"{args.name}/"
     paths = [prefix + name.removeprefix(prefix) for name in args.repository or ["*"]]
     limits = make_limits(paths, TokenScope.WRITE if args.push else TokenScope.READ)
@@ -280,6 +301,7 @@ def _create_token(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _add_user(args: argparse.Namespace, database: HubDatabase) -> None:
+    """Create the account and print its name; warn if it is the only one and no administrator."""
     password_hash = Passwords().hash(_read_password(args))
     values = {"password_hash": password_hash, "email": args.email, "is_admin": args.admin}
     database.write_now(users.create, args.name, **values)
@@ -290,6 +312,10 @@ def _add_user(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _set_password(args: argparse.Namespace, database: HubDatabase) -> None:
+    """Set the password, revoke the account's sessions, and print its name.
+
+    Warns on stderr that registry tokens and access tokens keep working.
+    """
     password_hash = Passwords().hash(_read_password(args))
     database.write_now(
         lambda connection: users.set_password(
@@ -314,7 +340,11 @@ def _unlink(connection: Connection, args: argparse.Namespace) -> None:
 
 @make_action
 def _remove_user(connection: Connection, args: argparse.Namespace) -> None:
-    """Delete the account, report stopped automation, and warn if no administrator remains."""
+    """Delete the account, and report stopped automation on stderr.
+
+    Also warns that registry tokens keep working briefly, and if no active administrator or no
+    account remains.
+    """
     change = partial(users.remove, connection, args.name)
     _print_stopped(change_rights(connection, change, args.automation, holder=args.name))
     sys.stderr.write(LINGERING_ACCESS_WARNING)
@@ -327,6 +357,7 @@ def _remove_user(connection: Connection, args: argparse.Namespace) -> None:
 
 @make_action
 def _set_quota(connection: Connection, args: argparse.Namespace) -> None:
+    """Set the storage quota of the named organisation or account. Raises UserNotFound."""
     owner = organisations.find(connection, args.name) or users.get(connection, args.name)
     quota_settings.set_quota(connection, owner.id, args.quota)
 
@@ -343,7 +374,7 @@ def _remove_organisation(connection: Connection, args: argparse.Namespace) -> No
 
 @make_action
 def _set_two_factor_required(connection: Connection, args: argparse.Namespace) -> None:
-    """Set whether the organisation's members need two-factor codes."""
+    """Set whether members need two-factor codes, and report stopped automation on stderr."""
     organisation = organisations.get(connection, args.name)
     _print_stopped(
         change_two_factor_required(
@@ -353,7 +384,10 @@ def _set_two_factor_required(connection: Connection, args: argparse.Namespace) -
 
 
 def _set_member(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Add an account to the organisation, change its role, or remove it."""
+    """Add an account to the organisation, change its role, or remove it; print the user's name.
+
+    Reports stopped automation on stderr, and after a removal warns that access lingers briefly.
+    """
 
     def apply_change(connection: Connection) -> list[AutomationEntry]:
         organisation = organisations.get(connection, args.name)

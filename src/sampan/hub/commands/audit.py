@@ -37,7 +37,7 @@ def make_audit_parser() -> argparse.ArgumentParser:
 
 
 def _print_entries(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Print the matching audit entries as JSON lines; with --follow, keep printing new ones."""
+    """Print the matching entries as JSON lines, oldest first; --follow polls for new ones."""
     since_ns = time.time_ns() - args.since * 10**9 if args.since else 0
     audit_filter = AuditFilter(args.name, action=args.what, actor=args.actor, from_ns=since_ns)
     last_id = 0

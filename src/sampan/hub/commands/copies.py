@@ -63,7 +63,11 @@ def make_copy_parser(show: ListFormatter = format_tab_separated) -> argparse.Arg
 
 
 def _add_copy_rule(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Add a rule that copies images to or from another registry, and print its name."""
+    """Add a rule that copies images to or from another registry, and print its name.
+
+    The rule acts as the oldest administrator. A password is read from stdin and stored encrypted.
+    Raises BadHubUsage unless --user and --password-stdin are used together.
+    """
     if bool(args.user) != args.password_stdin:
         raise BadHubUsage("--user and --password-stdin must be used together")
     secret = ""
@@ -89,6 +93,7 @@ def _add_copy_rule(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _list_copy_rules(args: argparse.Namespace, database: HubDatabase) -> None:
+    """Print each replication rule's name, source, target, state, copied count and problem."""
     columns: Columns = {
         "Name": ("NAME", lambda rule: rule.name),
         "From": ("FROM", lambda rule: rule.source_text),

@@ -29,7 +29,11 @@ def entry(argv: list[str]) -> int:
 
 
 def _collect(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Run one garbage collection, or only preview it, and print its counts."""
+    """Run one garbage collection, or only preview it, and print its counts.
+
+    Omitted flags default to the hub's saved settings. Notes on stderr what a preview does not
+    count, and how many tags no retention rule keeps; those tags are not removed.
+    """
     flags = {name: value for name, value in vars(args).items() if value is not None}
     config = build_config(argparse.Namespace(**read_gc_settings(args.root) | flags))
     logs.configure(config.log_level)

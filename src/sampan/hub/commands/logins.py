@@ -41,7 +41,10 @@ def make_logins_parser() -> argparse.ArgumentParser:
 
 
 def _test_all(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Test each configured server, and raise the first failure."""
+    """Test the configured mail, OIDC and LDAP servers, then print the team mappings.
+
+    Raises the first failure, or InvalidArgument if no server is configured.
+    """
     settings: LoginSettings = build_config(args).login_settings
     if not (settings.mail or settings.oidc or settings.ldap):
         raise InvalidArgument("logins.toml is missing or empty")
@@ -62,7 +65,7 @@ def _print_result(label: str, text: str) -> None:
 
 
 def _test_mail(settings: MailSettings, to: str) -> None:
-    """Send a test email to `to`, if it is given, and print the result."""
+    """Send a test email to `to` and print the result; print "not tested" if `to` is empty."""
     from sampan.hub.mail.outbox import send_now
 
     if not to:
@@ -73,7 +76,10 @@ def _test_mail(settings: MailSettings, to: str) -> None:
 
 
 def _test_oidc(settings: OidcSettings) -> None:
-    """Check that the issuer is an OpenID provider, and print the result."""
+    """Check that the issuer is an OpenID provider, and print the result.
+
+    Also prints a hint if the provider offers `offline_access` and the hub does not request it.
+    """
     from sampan.hub.sso.oidc import OidcProvider
 
     unused = asyncio.run(OidcProvider(settings).list_unused_scopes())
@@ -86,7 +92,11 @@ def _test_oidc(settings: OidcSettings) -> None:
 
 
 def _test_ldap(settings: LdapSettings, name: str, database: HubDatabase) -> None:
-    """Print how many linked accounts the directory still has, and the entry of `name`, if any."""
+    """Print how many linked accounts the directory still has, and name the missing ones.
+
+    With `name`, also prints that person's details and groups, or raises InvalidArgument if not
+    found. Prints only "not tested" if the settings do not allow lookups.
+    """
     from sampan.hub.sso.directory import LdapDirectory
 
     directory = LdapDirectory(settings)
@@ -112,7 +122,7 @@ def _test_ldap(settings: LdapSettings, name: str, database: HubDatabase) -> None
 
 
 def _print_teams(rules: Sequence[TeamRule], database: HubDatabase) -> None:
-    """Print how many people each mapped team has, which shows rules that match nobody."""
+    """Print each rule's team with its number of people, "nobody", or "no such organisation"."""
     mapped, members = database.read_now(read_mapped_teams, rules)
     for rule in rules:
         member_count = sum(rule.team in account_teams for account_teams in members.values())

@@ -16,7 +16,7 @@ Columns = dict[str, tuple[str, Callable[..., object]]]  # template field -> head
 
 
 def format_tab_separated(columns: Columns, items: Sequence[object], _format: str) -> str:
-    """Format a listing as tab-separated values, for callers without a table formatter."""
+    """Format a listing as tab-separated values with a heading line, ignoring the format."""
     lines = [[heading for heading, _ in columns.values()]]
     lines += [[str(value(item)) for _, value in columns.values()] for item in items]
     return "".join("\t".join(cells) + "\n" for cells in lines)
@@ -51,7 +51,10 @@ def set_action(parser: argparse.ArgumentParser, action: Action) -> None:
 def add_subcommand(
     subparsers: Subparsers, name: str, action: Action, summary: str, name_help: str = ""
 ) -> argparse.ArgumentParser:
-    """Add a subcommand and return its parser. `name_help` adds a NAME argument with that help."""
+    """Add a subcommand that runs `action` and takes the storage flags; return its parser.
+
+    `name_help` adds a NAME argument with that help.
+    """
     parser = subparsers.add_parser(
         name,
         help=summary,

@@ -63,7 +63,7 @@ def make_rules_parser(show: ListFormatter = format_tab_separated) -> argparse.Ar
 
 
 def _list_rules(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Print the retention rules and immutable tags of all namespaces and repositories."""
+    """Print the namespaces, then the repositories, that have a retention rule or immutable tags."""
 
     def load_rows(connection: Connection) -> list[tuple[str, str, str]]:
         name = namespaces.c.name
@@ -91,6 +91,7 @@ def _list_rules(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _get_repository_id(connection: Connection, path: str) -> int:
+    """Return the ID of NAME/REPOSITORY. Raises RepositoryNotFound, also for a path without "/"."""
     repository_id = find_id(connection, path) if "/" in path else None
     if repository_id is None:
         raise RepositoryNotFound(path)
@@ -98,7 +99,11 @@ def _get_repository_id(connection: Connection, path: str) -> int:
 
 
 def _set_retention(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Set or remove the tag retention rule of a repository or namespace."""
+    """Set or remove the tag retention rule of a repository or namespace, and print the path.
+
+    Reports on stderr how many tags would now expire. Raises RepositoryNotFound or
+    NamespaceNotFound.
+    """
     rule = None
     if not args.none:
         rule = RetentionRule(
@@ -124,7 +129,11 @@ def _set_retention(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _set_immutable(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Set or clear the patterns of a repository's immutable tags."""
+    """Set or clear the patterns of a repository's immutable tags, and print the path.
+
+    Warns if no existing tag matches. Raises BadHubUsage unless exactly one of --tags and --none is
+    given.
+    """
     if bool(args.tags) == args.none:
         raise BadHubUsage("specify --tags PATTERN or --none")
 
@@ -140,7 +149,7 @@ def _set_immutable(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _apply(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Remove and print the tags that no retention rule keeps; --dry-run only prints them."""
+    """Remove the tags that no retention rule keeps and print PATH:TAG; --dry-run only prints."""
     if args.dry_run:
         expiring = database.read_now(enforcement.list_expired_tags, args.path)
     else:

@@ -93,7 +93,11 @@ class _LimitedReader:
 
 
 def _read_layer(reader: TarReader, contents: ImageContents, shadowed: _ShadowedPaths) -> None:
-    """Add the packages in the layer's visible files to `contents`, and extend `shadowed`."""
+    """Add the packages in the layer's visible regular files to `contents`.
+
+    Afterwards extends `shadowed` with the layer's whiteouts, opaque directories, symlinks and the
+    files that were read.
+    """
     layer_paths = _ShadowedPaths()
     for entry in reader:
         name = entry.name.removeprefix("./").strip("/")
@@ -125,7 +129,11 @@ def _is_relevant(name: str, entry: TarEntry) -> bool:
 
 
 def _read_file(reader: TarReader, entry: TarEntry, name: str, contents: ImageContents) -> None:
-    """Add the file's OS release, listed packages or Go modules to `contents`."""
+    """Add the file's OS release, listed packages or Go modules to `contents`.
+
+    The first OS release found wins. A package list over MAX_FILE_BYTES and a non-ELF executable are
+    skipped.
+    """
     if name in _OS_RELEASE_FILES:
         contents.release = contents.release or parse_os_release(reader.read_all(MAX_FILE_BYTES))
     elif (read := find_reader(name)) is not None:
@@ -164,7 +172,7 @@ class _LayerReader:
 
 
 def _receive_layers(source: BinaryIO) -> Iterator[AbstractContextManager[Readable]]:
-    """Yield a reader for each length-prefixed layer in the stream."""
+    """Yield a reader for each length-prefixed layer in the stream, skipping what is left unread."""
     while prefix := source.read(LENGTH_PREFIX_BYTES):
         layer = _LayerReader(source, int.from_bytes(prefix, "big"))
         yield nullcontext(layer)

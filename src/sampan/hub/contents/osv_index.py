@@ -86,7 +86,7 @@ class OsvIndex:
         self._counts: dict[tuple[int, str], VulnerabilityCount] = {}  # by index mtime and digest
 
     def refresh(self) -> None:
-        """Rebuild the index if the reports have changed."""
+        """Rebuild the index atomically and log it, if the report files have changed."""
         fingerprint = _hash_files(self._source)
         if self._read_fingerprint() == fingerprint:
             return
@@ -104,7 +104,10 @@ class OsvIndex:
         log.info(fields("vulnerability reports read", source=self._source, reports=count))
 
     def find(self, inventory: ScanResult) -> Findings:
-        """Return an image's vulnerabilities, and the package kinds that no report covers."""
+        """Return an image's vulnerabilities, and the package kinds that no report covers.
+
+        If the index is not built yet, every kind is unchecked.
+        """
         return self._look_up(inventory, {})
 
     def count(
@@ -112,8 +115,8 @@ class OsvIndex:
     ) -> dict[str, VulnerabilityCount]:
         """Count the vulnerabilities of the images that were scanned, by their digests.
 
-        Counts are cached until the index changes, and packages that the images share are looked up
-        once.
+        Omits failed scans, and returns {} without an index. Counts are cached until the index
+        changes, and packages that the images share are looked up once.
         """
         try:
             built_ns = self._index.stat().st_mtime_ns
@@ -137,7 +140,7 @@ class OsvIndex:
         return counts
 
     def _look_up(self, inventory: ScanResult, cache: _ByPackage) -> Findings:
-        """Return the findings, adding the packages that it had to look up to `cache`."""
+        """Return the findings like `find`, reading and extending the per-package `cache`."""
         if not self._index.exists():
             return make_unchecked_findings(inventory)
         uri = f"{self._index.absolute().as_uri()}?mode=ro&immutable=1"
@@ -198,7 +201,10 @@ def _list_files(source: Path) -> Iterator[Path]:
 
 
 def _insert_reports(connection: sqlite3.Connection, source: Path) -> int:
-    """Insert all reports and return their number."""
+    """Insert all reports and return their number, withdrawn ones included.
+
+    An invalid report is logged and skipped.
+    """
     count = 0
     rows: list[_Row] = []
     for location, data in _read_reports(source):
@@ -217,7 +223,10 @@ def _insert_reports(connection: sqlite3.Connection, source: Path) -> int:
 
 
 def _read_reports(source: Path) -> Iterator[tuple[str, bytes]]:
-    """Yield the file name and the content of each report."""
+    """Yield the location and content of each report, from JSON files and ZIP archives.
+
+    Silently skips reports over 16 MiB. A corrupt archive is logged and the rest of it skipped.
+    """
     for path in _list_files(source):
         if path.suffix.lower() != ".zip":
             if path.stat().st_size <= _MAX_REPORT_BYTES:
@@ -233,7 +242,11 @@ def _read_reports(source: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def _make_rows(report: _Report) -> Iterator[_Row]:
-    """Yield an index row for each package that a vulnerability report names, unless withdrawn."""
+    """Yield an index row for each package that a vulnerability report names, unless withdrawn.
+
+    The summary is the truncated first line of `summary` or `details`; aliases include the upstream
+    IDs.
+    """
     if report.withdrawn:
         return
     summary = (report.summary or report.details).strip().partition("\n")[0][:_MAX_SUMMARY_LENGTH]
@@ -249,6 +262,11 @@ def _make_rows(report: _Report) -> Iterator[_Row]:
 def _find_vulnerabilities(
     connection: sqlite3.Connection, inventory: ScanResult, package: InstalledPackage
 ) -> list[Vulnerability]:
+    """Return the reports that affect the package's source version, one per ID, sorted by ID.
+
+    Looks up the source package's name, and for RPM also the binary name. Returns [] for an unknown
+    ecosystem.
+    """
     ecosystem = get_ecosystem(package.kind, inventory.distribution, inventory.release)
     if not ecosystem:
         return []
@@ -276,7 +294,7 @@ def _find_vulnerabilities(
 
 
 def _normalise(ecosystem: str, name: str) -> str:
-    """Normalize a package name for comparison between reports and images."""
+    """Normalize a PyPI name, or replace "/" with ":" in a Maven name; keep other names."""
     match ecosystem:
         case "PyPI":
             return normalize_python_name(name)

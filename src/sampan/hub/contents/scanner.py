@@ -74,7 +74,10 @@ class Scanner(Collaborator):
                 )
 
     async def _scan_image(self, digest: str, payload: bytes) -> tuple[ImageContents, str]:
-        """Return an image's content, or empty content and the reason why it can't be read."""
+        """Return an image's content and "", or empty content and the reason why it can't be read.
+
+        Logs such a failure. Unavailable is raised instead, so that the scan is retried.
+        """
         try:
             layers = msgspec.json.decode(payload, type=_Manifest).layers
             if len(layers) > _MAX_LAYERS:
@@ -90,7 +93,10 @@ class Scanner(Collaborator):
             return ImageContents(), _sanitize(reason)
 
     def _send_layers(self, layers: Sequence[_Layer], reader: BinaryIO) -> None:
-        """Write the layers to the reader's process. Blocks."""
+        """Write the length-prefixed layers to the reader, skipping missing and empty blobs.
+
+        Blocks.
+        """
         for layer in layers:
             if size := self.storage.find_size(layer.digest):
                 reader.write(size.to_bytes(LENGTH_PREFIX_BYTES, "big"))
@@ -100,7 +106,10 @@ class Scanner(Collaborator):
 
 
 def _list_unscanned(connection: Connection) -> list[tuple[str, bytes]]:
-    """Return digest and manifest of the newest unscanned images; artifacts have no packages."""
+    """Return digest and manifest of at most BATCH_SIZE unscanned images, newest first.
+
+    Skips artifacts and manifests whose OS is "unknown", such as attestations.
+    """
     is_unscanned = ~select(scans.c.digest).where(scans.c.digest == manifests.c.digest).exists()
     query = (
         select(manifests.c.digest, manifests.c.payload)
@@ -125,7 +134,10 @@ def _delete_orphaned_scans(connection: Connection) -> None:
 
 
 def _make_rows(digest: str, contents: ImageContents) -> list[dict[str, object]]:
-    """Make a row for each package, leaving out those whose texts a database would refuse."""
+    """Make a numbered row for each distinct package (kind, name, version), in sorted order.
+
+    Omits packages with unprintable or overlong texts, which a database would refuse.
+    """
     unique = {
         (package.kind, package.name, package.version): package
         for package in sorted(contents.packages)
@@ -164,7 +176,7 @@ def _sanitize(text: str) -> str:
 
 
 def _make_row(digest: str, number: int, package: Package) -> dict[str, object]:
-    """Build the database row for the package at position `number` in the image `digest`."""
+    """Build the row of the image's package `number`; the origin defaults to the package itself."""
     return {
         "digest": digest,
         "number": number,
@@ -187,6 +199,10 @@ class ScanService:
     def __init__(
         self, database: HubDatabase, storage: StorageDriver, *, reports_path: str, root: Path
     ) -> None:
+        """Set `faults` to an index of `reports_path`, if given.
+
+        Raises InvalidArgument if missing.
+        """
         self._workers = Workers(2)
         self._scanner = Scanner(database, storage, self._workers)
         self._refresh = None

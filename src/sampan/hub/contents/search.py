@@ -140,9 +140,11 @@ def find_images(
     limit: int = PAGE_SIZE,
     offset: int = 0,
 ) -> tuple[Sequence[PackageHit], int]:
-    """Return one page of images that have a package, and the total count.
+    """Return one page of package hits in tagged images that the caller may see, and their total.
 
-    `query` is the package's name and, optionally, a version prefix.
+    `query` is the package's name and, optionally, a version prefix. There is one hit per tag,
+    platform and package, sorted by repository and then newest tag. A blank query or a page past the
+    end gives the total 0.
     """
     condition = _match_package(query)
     if condition is None:
@@ -171,6 +173,7 @@ def find_images(
 
 
 def _read_hit(connection: Connection, row: Row[Any]) -> PackageHit:
+    """Complete a search row with its package and its platform, as "os/architecture[/variant]"."""
     details = select(*manifests.c["os", "architecture", "variant"], *_COLUMNS[:3])
     *platform, kind, name, version = connection.execute(
         details.join(packages, packages.c.digest == manifests.c.digest).where(
@@ -188,7 +191,8 @@ def _read_hit(connection: Connection, row: Row[Any]) -> PackageHit:
 def _match_package(query: str) -> ColumnElement[bool] | None:
     """Build an SQL condition on the package or source package name; None for an empty query.
 
-    Accepts queries such as `openssl`, `openssl 3.0`, `openssl=3.0` and `libssl*`.
+    Accepts queries such as `openssl`, `openssl 3.0`, `openssl=3.0` and `libssl*`. The version is a
+    prefix. A name without `*` also matches in lower case.
     """
     terms = query.replace("==", "=").replace("=", " ").split()
     if not terms:

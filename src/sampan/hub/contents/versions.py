@@ -78,6 +78,7 @@ def normalize_ecosystem(ecosystem: str) -> str:
 
 
 def is_version_affected(report: OsvAffected, ecosystem: str, version: str) -> bool:
+    """Return whether the report lists the version or has a range, other than GIT, that holds it."""
     if version in report.versions:
         return True
     scheme = ecosystem.partition(":")[0]
@@ -92,7 +93,7 @@ def is_version_affected(report: OsvAffected, ecosystem: str, version: str) -> bo
 
 
 def find_fix(report: OsvAffected, ecosystem: str, version: str) -> str:
-    """Return the first later version that fixes the vulnerability, or "" if there is none."""
+    """Return the lowest fixed version above `version`; "" if none or `version` is unparsable."""
     scheme = ecosystem.partition(":")[0]
     installed = _parse_version(scheme, version)
     if installed is None:
@@ -128,14 +129,14 @@ def _is_within(events: Sequence[OsvEvent], scheme: str, installed: Any) -> bool:
 
 
 def _make_sort_key(scheme: str, event: OsvEvent) -> Any:
-    """Return the key that sorts events by version; reports may list them in any order."""
+    """Return the key that sorts events by version, with "0" and unparsable versions first."""
     text = event.introduced or event.fixed or event.last_affected
     parsed = None if text == "0" else _parse_version(scheme, text)
     return (parsed is not None, parsed if parsed is not None else 0)
 
 
 def _is_at_least(scheme: str, installed: Any, text: str) -> bool:
-    """Return whether the parsed version `installed` is `text` or later in the version `scheme`."""
+    """Return whether the parsed `installed` is `text` or later; False if `text` is unparsable."""
     other = _parse_version(scheme, text)
     return other is not None and installed >= other
 

@@ -111,7 +111,8 @@ class HubDatabase:
     ) -> Result:
         """Run `work` under the write lock in this thread and commit, retrying transient errors.
 
-        Raises DatabaseUnavailable, or InvalidArgument for text that the database rejects.
+        Periodically renews SQLite's reserve of free pages. Raises DatabaseUnavailable, or
+        InvalidArgument for text that the database rejects.
         """
         with self._write_lock:
             self._write_count += 1
@@ -142,7 +143,11 @@ class HubDatabase:
             connection.close()
 
     def _run_with_retries(self, work: TransactionFunction[[], Result], *, writes: bool) -> Result:
-        """Run a transaction, retrying after a deadlock or a lost connection."""
+        """Run a transaction, up to MAX_ATTEMPTS times after a deadlock or a lost connection.
+
+        Raises DatabaseUnavailable for any other operational error or after the last attempt, and
+        InvalidArgument for text that the database rejects.
+        """
         for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
                 return self._run_once(work, writes=writes)
@@ -172,11 +177,11 @@ class HubDatabase:
         return connection
 
     def check_no_pooler(self) -> None:
-        """Raise TransactionPoolerUnsupported if the database is behind a pooler in transaction
-        mode.
+        """Raise TransactionPoolerUnsupported if PostgreSQL is behind a transaction-mode pooler.
 
         Behind such a pooler, closing a connection would not release its locks. The pooler is
-        detected by its reuse of one server process for consecutive clients.
+        detected by its reuse of one server process for consecutive clients. Raises
+        DatabaseUnavailable if the server is unreachable. Does nothing for SQLite.
         """
         if self.is_sqlite:
             return
@@ -196,7 +201,10 @@ class HubDatabase:
 
 
 def _make_engine(url: str) -> Engine:
-    """Create the engine. Raises InvalidArgument for a bad URL, Unsupported without a driver."""
+    """Create the SQLite or PostgreSQL engine.
+
+    Raises InvalidArgument for a bad URL, and Unsupported for another database or a missing driver.
+    """
     try:
         parsed = sqlalchemy.make_url(url)
     except (sqlalchemy.exc.ArgumentError, ValueError) as error:
@@ -212,6 +220,10 @@ def _make_engine(url: str) -> Engine:
 
 
 def _open_postgresql(url: sqlalchemy.URL) -> Engine:
+    """Create a pooled engine that pings connections and omits parameters from errors.
+
+    Raises Unsupported if psycopg is not installed.
+    """
     try:
         return sqlalchemy.create_engine(
             url,
@@ -244,9 +256,10 @@ def _open_sqlite(url: sqlalchemy.URL) -> Engine:
 
 
 def _restrict_permissions(path: Path) -> None:
-    """Make the database's files private to their owner: they hold password hashes.
+    """Create the database file if it is missing, and make its files private (mode 0600).
 
-    SQLite gives the files that it makes later the database's mode.
+    They hold password hashes. SQLite gives the files that it makes later the database's mode. A
+    failure to change a mode is only logged.
     """
     with suppress(OSError):  # SQLite reports a clearer error if the file cannot be created
         # O_EXCL: closing an existing file would release this process's locks on it
@@ -265,6 +278,7 @@ def _restrict_permissions(path: Path) -> None:
 
 
 def _prepare_sqlite(connection: Any, _record: object) -> None:
+    """Configure a connection: explicit transactions, WAL, full sync, foreign keys, checkpoints."""
     connection.isolation_level = None  # no implicit transactions: `_begin_sqlite` starts them
     for pragma in ("journal_mode = WAL", "synchronous = FULL", "foreign_keys = ON"):
         connection.execute(f"PRAGMA {pragma}")
@@ -272,6 +286,7 @@ def _prepare_sqlite(connection: Any, _record: object) -> None:
 
 
 def _begin_sqlite(connection: Connection) -> None:
+    """Begin a transaction: IMMEDIATE for a write, otherwise deferred."""
     immediate = connection.get_execution_options().get(_IMMEDIATE_OPTION)
     connection.exec_driver_sql("BEGIN IMMEDIATE" if immediate else "BEGIN")
 

@@ -46,7 +46,10 @@ class AdvisoryLock:
         self._connection: Connection | None = None
 
     def try_acquire(self) -> bool:
-        """Try to acquire the lock; return False if it is taken or the database is unreachable."""
+        """Try to acquire the lock; return False if it is taken.
+
+        A database error is logged and also gives False.
+        """
         try:
             self._connection = self._database.connect_unpooled()
             query = f"SELECT pg_try_advisory_lock({self._key})"
@@ -58,7 +61,7 @@ class AdvisoryLock:
         return False
 
     def is_held(self) -> bool:
-        """Return whether the lock is still held: it is lost with the connection."""
+        """Return whether the lock is still held, by testing its connection; log a loss."""
         if self._connection is None:
             return False
         try:
@@ -109,6 +112,7 @@ class SweepLock:
 
     @contextmanager
     def hold(self) -> Iterator[None]:
+        """Hold the file lock, and with PostgreSQL also the advisory lock, waiting for both."""
         descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)

@@ -61,9 +61,10 @@ def make_step(*statements: str) -> MigrationStep:
 
 
 def migrate(database: HubDatabase, parts: Sequence[SchemaPart]) -> None:
-    """Create or upgrade the tables of `parts`; later ones may refer to earlier ones.
+    """Create or upgrade the tables of `parts` in one transaction, in the given order.
 
-    Raises NewerSchema, before any step runs, if a newer version has written any part.
+    Raises NewerSchema, before any step runs, if a newer version has written any part. Raises
+    TransactionPoolerUnsupported behind a pooler in transaction mode.
     """
 
     def run(connection: Connection) -> None:
@@ -82,7 +83,10 @@ def migrate(database: HubDatabase, parts: Sequence[SchemaPart]) -> None:
 
 
 def _migrate_part(connection: Connection, part: SchemaPart, stored_version: int | None) -> None:
-    """Create a part's tables, or run the steps that follow the version `stored_version`."""
+    """Create a new part's tables, or run and log the steps after `stored_version`.
+
+    Records the latest version in both cases.
+    """
     latest_version = len(part.steps)
     if stored_version is None:
         for table in part.tables:

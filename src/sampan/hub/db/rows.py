@@ -11,7 +11,7 @@ Record = TypeVar("Record", bound=Struct)
 
 
 def make_record(record_type: type[Record], row: Row[*tuple[Any, ...]], **values: object) -> Record:
-    """Fill a record from the row's columns of the same names, or from `values`."""
+    """Fill a record from the row's columns of the same names; `values` take precedence."""
     columns = row._asdict() | values
     return record_type(**{name: columns[name] for name in record_type.__struct_fields__})
 
@@ -59,5 +59,6 @@ def list_page(
 
 
 def get_namespace_name(connection: Connection, namespace_id: int) -> str:
+    """Return the namespace's name. Raises NoResultFound for an unknown ID."""
     name = select(namespaces.c.name).where(namespaces.c.id == namespace_id)
     return str(connection.scalars(name).one())

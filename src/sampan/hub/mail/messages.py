@@ -75,6 +75,10 @@ class EmailComposer(Struct, frozen=True):
     def compose_invitation(
         self, email: str, secret: str, *, organisation: str, inviter: str
     ) -> Email:
+        """Compose the email with the link to join `organisation`, or the hub if that is "".
+
+        An empty `inviter` is shown as "an administrator".
+        """
         destination = f"the organisation {organisation} at {self.base_url}"
         return Email(
             email,
@@ -116,7 +120,10 @@ class Mailer:
             raise TooManyAttempts(wait_s=wait_s, reason="too many password reset requests")
 
     def charge_account(self, name: str, count: int = 1) -> None:
-        """Count emails that an account is about to trigger. Raises TooManyAttempts."""
+        """Count emails that an account is about to trigger, if a mail server is configured.
+
+        Raises TooManyAttempts above the hourly limit; the emails that still fit remain counted.
+        """
         waits = [
             self._account_limiter.acquire(name) for _ in range(count if self.is_enabled else 0)
         ]

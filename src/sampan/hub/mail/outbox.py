@@ -66,7 +66,7 @@ class Outbox:
                 delivery.add_done_callback(lambda _: self._semaphore.release())
 
     async def _deliver(self, email: Email) -> None:
-        """Send the email, retrying after delays; log each failure."""
+        """Try to send the email once after each delay, until it succeeds; only log failures."""
         for delay_s in self._delays_s:
             await asyncio.sleep(delay_s)
             try:
@@ -78,6 +78,7 @@ class Outbox:
 
 
 def _make_tls_context(settings: MailSettings) -> ssl.SSLContext:
+    """Return a client context that trusts `settings.ca`. Raises InvalidArgument if unreadable."""
     try:
         return make_client_context(settings.ca)
     except OSError as error:
@@ -90,7 +91,11 @@ def send_now(settings: MailSettings, email: Email) -> None:
 
 
 def send(settings: MailSettings, tls: ssl.SSLContext, email: Email) -> None:
-    """Deliver an email to the mail server. Blocks. Raises MailFailed."""
+    """Deliver an email to the mail server, logging in if a user is set.
+
+    Blocks. smtps:// uses TLS, smtp:// requires STARTTLS, and smtp-plain:// is unencrypted. Raises
+    MailFailed.
+    """
     scheme, host, port = split_server_url(settings.server)
     try:
         if scheme == "smtps":
@@ -111,7 +116,10 @@ def send(settings: MailSettings, tls: ssl.SSLContext, email: Email) -> None:
 
 
 def make_message(settings: MailSettings, email: Email) -> EmailMessage:
-    """Build the MIME message. Raises ValueError for an address that no header can hold."""
+    """Build the plain-text message, with Date, Message-ID and Auto-Submitted headers.
+
+    Raises ValueError for an address that no header can hold.
+    """
     name, sender = parseaddr(settings.sender)
     message = EmailMessage()
     message["From"] = Address(name, addr_spec=sender)

@@ -80,7 +80,7 @@ class MirrorCacheStore:
         write_atomic(name_path, msgspec.json.encode(cached), durable=False)
 
     def put(self, digest: str, staged: Path) -> None:
-        """Move a staged file, whose digest the caller has checked, into the cache."""
+        """Move a staged, verified file into the cache and count its size. Does not evict."""
         size = staged.stat().st_size
         with self._lock:
             before = self.blobs.find_size(digest) or 0
@@ -100,7 +100,10 @@ class MirrorCacheStore:
             os.utime(self._locate_blob(digest))
 
     def ensure_space(self, extra_bytes: int) -> None:
-        """Remove old blobs until `extra_bytes` bytes fit. Raises DiskFull if they don't."""
+        """Evict old blobs to make room for `extra_bytes`.
+
+        Raises DiskFull only if the disk has no room; the quota alone never causes an error.
+        """
         self.evict_if_needed(extra_bytes)
         if not has_space(self.root, extra_bytes):
             raise DiskFull
@@ -112,12 +115,16 @@ class MirrorCacheStore:
                 self._evict_oldest(extra_bytes)
 
     def _has_space_for(self, extra_bytes: int, ratio: float) -> bool:
-        """Return whether `extra_bytes` bytes fit on the disk and within `ratio` of the quota."""
+        """Return whether `extra_bytes` fit within `ratio` of the quota and leave MIN_FREE_BYTES."""
         within_quota = not self._quota or self._size + extra_bytes <= self._quota * ratio
         return within_quota and has_space(self.root, extra_bytes + MIN_FREE_BYTES)
 
     def _evict_oldest(self, extra_bytes: int) -> None:
-        """Evict the oldest blobs, and the names that point to them, until `extra_bytes` fit."""
+        """Evict the least recently used blobs until `extra_bytes` fit within 90% of the quota.
+
+        The disk must also have room. Then deletes unreadable and dangling names, and logs the bytes
+        freed.
+        """
         before = self._size
         for blob in sorted(self.blobs.list(), key=lambda blob: blob.modified_ns):
             if self._has_space_for(extra_bytes, EVICTION_TARGET_RATIO):

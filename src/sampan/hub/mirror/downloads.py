@@ -51,7 +51,7 @@ class Download:
             self._changed.notify_all()
 
     def publish(self, end: int) -> None:
-        """Let clients read the file up to `end`."""
+        """Let clients read the file up to `end`. Does not wake waiters."""
         self._readable_bytes = end
 
     def end(self, failure: SampanError | None) -> None:
@@ -67,7 +67,10 @@ class Download:
             raise self._failure
 
     async def wait_beyond(self, position: int) -> int:
-        """Wait until more than `position` may be read, and return the readable end."""
+        """Wait until more than `position` may be read, and return the readable end.
+
+        Also returns when the download ends, and raises its failure.
+        """
         await self.wait(lambda: self._readable_bytes > position)
         return self._readable_bytes
 
@@ -90,7 +93,10 @@ class DownloadManager(Collaborator):
         return download
 
     async def _run(self, download: Download, upstream: Upstream, name: str, digest: str) -> None:
-        """Fetch the blob unless it is cached, then report the outcome to the waiting clients."""
+        """Fetch the blob unless it is cached, then report the outcome to the waiting clients.
+
+        Errors go to the clients instead of being raised. Always unregisters the download.
+        """
         failure: SampanError | None = None
         try:
             if await self.workers.run(self.cache.find_size, digest) is None:
@@ -102,7 +108,11 @@ class DownloadManager(Collaborator):
         await download.update(lambda: download.end(failure))
 
     async def _fetch(self, download: Download, upstream: Upstream, name: str, digest: str) -> None:
-        """Download the blob into the cache, reporting progress and verifying its digest."""
+        """Make room in the cache and download the blob, publishing progress to `download`.
+
+        The last chunk is published only after the digest is verified, and the staged file is always
+        removed. Raises DiskFull or BlobCorrupt.
+        """
         repository, descriptor = await self.client.stat_blob(upstream, name, digest)
         size = descriptor.size
         await self.workers.run(self.cache.ensure_space, size)

@@ -59,7 +59,11 @@ def is_missing_or_forbidden(error: SampanError) -> bool:
 
 
 def convert_upstream_error(upstream: Upstream, error: SampanError | TimeoutError) -> SampanError:
-    """Log upstream's failure, and return the error that the client gets instead."""
+    """Log upstream's failure, and return the error that the client gets instead.
+
+    A 429 becomes UpstreamRateLimited. Another error response, a connection failure or a timeout
+    becomes UpstreamFailed. Other errors are returned unchanged.
+    """
     log.warning(fields("mirror: upstream failed", upstream=upstream.name, reason=error))
     if isinstance(error, ErrorResponse) and error.status == 429:
         return UpstreamRateLimited(upstream.name, error.retry_after_s)
@@ -82,7 +86,9 @@ class MirrorManifestCache(Collaborator):
     async def get(self, upstream: Upstream, name: str, reference: str) -> CachedManifest:
         """Return a manifest from the cache or upstream; serve a stale copy if the upstream fails.
 
-        Raises ManifestUnknown, UpstreamRateLimited or UpstreamFailed.
+        Such a failure is logged and suspends revalidation with that registry for BACKOFF_S. Raises
+        ManifestUnknown if upstream reports it missing or forbidden, even if it is cached. Without a
+        copy, raises UpstreamRateLimited or UpstreamFailed.
         """
         key = f"{upstream.name}/{name}@{reference}"
         async with self._locks.hold(key):  # concurrent requests share one upstream lookup
@@ -108,7 +114,7 @@ class MirrorManifestCache(Collaborator):
     def _can_serve_cached(
         self, upstream: Upstream, resolved: CachedReference, reference: str
     ) -> bool:
-        """Return whether the cached reference may be served without asking the upstream."""
+        """Return whether the reference is a digest or fresh, or its registry is in backoff."""
         now = self.clock()
         is_fresh = 0 <= now - resolved.asked_s < self.age_s
         return is_digest(reference) or is_fresh or now < self._backoff_until.get(upstream.name, 0.0)
@@ -116,7 +122,7 @@ class MirrorManifestCache(Collaborator):
     async def _revalidate(
         self, upstream: Upstream, name: str, reference: str, key: str, cached: CachedManifest
     ) -> CachedManifest:
-        """Ask the upstream for the tag's digest; refetch the manifest if it changed."""
+        """Ask the upstream for the tag's digest; refetch if it changed, else renew the entry."""
         resolved, payload = cached
         if await self.client.resolve_digest(upstream, name, reference) != resolved.digest:
             return await self._fetch(upstream, name, reference, key)
@@ -127,7 +133,11 @@ class MirrorManifestCache(Collaborator):
     async def _fetch(
         self, upstream: Upstream, name: str, reference: str, key: str
     ) -> CachedManifest:
-        """Fetch, verify and cache a manifest. Raises BlobCorrupt on a digest mismatch."""
+        """Fetch, verify and cache a manifest.
+
+        Raises BlobCorrupt on a digest mismatch. A manifest fetched by tag is also cached under its
+        digest.
+        """
         payload, media_type, reported_digest = await self.client.read_manifest(
             upstream, name, reference
         )

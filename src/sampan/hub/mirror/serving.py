@@ -109,6 +109,7 @@ class Mirror:
         self._tasks: TaskGroup
 
     async def __aenter__(self) -> Self:
+        """Start periodic cache eviction. Exiting cancels downloads and closes the client."""
         self._exit_stack.push_async_callback(self._client.close)
         self._tasks = await self._exit_stack.enter_async_context(background_tasks())
         evict = partial(self._workers.run, self._cache.evict_if_needed)
@@ -128,7 +129,11 @@ class Mirror:
 
     @property
     def middleware(self) -> "Callable[..., Awaitable[web.StreamResponse]]":
-        """Return the middleware that answers requests for mirrored images and passes on others."""
+        """Return the middleware that answers requests for mirrored images and passes on others.
+
+        Errors become registry error responses. A guessed request is passed on if the hub has that
+        repository or mirroring fails.
+        """
 
         @web.middleware
         async def mirror(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -192,6 +197,10 @@ class Mirror:
         return repository_id is not None
 
     async def _handle(self, request: web.Request, mirrored: MirrorRequest) -> web.StreamResponse:
+        """Serve /v2/, a manifest, a blob, the tag list or referrers.
+
+        Raises OperationUnsupported for other resources and for methods other than GET and HEAD.
+        """
         if request.method not in {"GET", "HEAD"}:
             raise OperationUnsupported("a mirror is for pulling only")
         if mirrored.target.resource is RegistryResource.BASE:
@@ -210,7 +219,12 @@ class Mirror:
     async def _send_list(
         self, request: web.Request, mirrored: MirrorRequest, path: str, media_type: str
     ) -> web.Response:
-        """Pass on upstream's list of tags or referrers; lists aren't cached."""
+        """Pass on upstream's list of tags or referrers; lists aren't cached.
+
+        Forwards the query without `ns`, and points the next-page Link at the mirror. Raises
+        NameUnknown if upstream reports it missing or forbidden, and otherwise the converted
+        upstream error.
+        """
         query = {name: value for name, value in request.query.items() if name != "ns"}
         if query:
             path += f"?{urlencode(query)}"
@@ -235,6 +249,7 @@ class Mirror:
     async def _send_manifest(
         self, request: web.Request, mirrored: MirrorRequest
     ) -> web.StreamResponse:
+        """Validate the reference; serve the mirrored manifest with digest and ETag, or 304."""
         item = mirrored.target.item
         reference = check_digest(item) if is_digest(item) else check_tag(item)
         cached, payload = await self._manifests.get(mirrored.upstream, mirrored.name, reference)
@@ -252,7 +267,8 @@ class Mirror:
     async def _send_blob(self, request: web.Request, mirrored: MirrorRequest) -> web.StreamResponse:
         """Serve a blob from the cache, or stream it while it is downloaded into the cache.
 
-        A range request waits for the complete download. HEAD does not start a download.
+        A range request waits for the complete download. HEAD does not start a download. Raises
+        BlobUnknown if upstream reports the blob missing or forbidden.
         """
         digest = check_digest(mirrored.target.item)
         size = await self._workers.run(self._cache.find_size, digest)
@@ -284,7 +300,7 @@ class Mirror:
 
 
 def _open_partial(download: Download) -> BinaryIO | None:
-    """Open the download's file; None once the download has finished."""
+    """Open the download's staged file; None before the download starts or after it finishes."""
     try:
         return download.path.open("rb") if download.path else None
     except FileNotFoundError:
@@ -294,7 +310,10 @@ def _open_partial(download: Download) -> BinaryIO | None:
 async def _stream_while_downloading(
     request: web.Request, digest: str, download: Download, file: BinaryIO, workers: Workers
 ) -> web.StreamResponse:
-    """Stream a blob during its download; abort the connection if the download fails."""
+    """Stream a blob during its download.
+
+    If the download fails, logs it, aborts the connection and raises ConnectionResetError.
+    """
     assert download.size is not None
     response = web.StreamResponse(headers=API_VERSION_HEADERS)
     response.headers["Content-Type"] = "application/octet-stream"

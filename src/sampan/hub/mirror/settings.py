@@ -32,7 +32,10 @@ class Upstream(Struct, frozen=True):
 
 
 def parse_upstream(text: str) -> Upstream:
-    """Parse `NAME` or `NAME=URL`. Raises InvalidArgument."""
+    """Parse `NAME=URL`, or a `NAME` with a dot, which means that registry over https.
+
+    Raises InvalidArgument.
+    """
     name, equals, url = text.partition("=")
     if not _NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(f"--mirror: {name!r} is not a valid name: use docker.io, or NAME=URL")
@@ -57,7 +60,11 @@ def parse_upstreams(texts: Iterable[str]) -> tuple[Upstream, ...]:
 
 
 def add_credentials(upstreams: Iterable[Upstream], file: Path) -> tuple[Upstream, ...]:
-    """Return the registries with their credentials from a config.json. Raises InvalidArgument."""
+    """Return the registries with their credentials from a config.json, by name or else by host.
+
+    A registry without an entry stays anonymous. Raises InvalidArgument if the file is unusable or a
+    matching entry has no password.
+    """
     try:
         by_registry = parse_config_file(file.read_bytes())
     except (OSError, ValueError) as error:

@@ -38,6 +38,7 @@ class UpstreamClient:
         await self._registries.close()
 
     async def open_repository(self, upstream: Upstream, name: str) -> Repository:
+        """Return a pull-only client for the repository, after discovering how to authenticate."""
         insecure = upstream.url.startswith("http://")
         endpoint = RegistryEndpoint(upstream.url, upstream.host, insecure, mirror=True)
         return Repository(
@@ -57,7 +58,11 @@ class UpstreamClient:
     async def read_manifest(
         self, upstream: Upstream, name: str, reference: str
     ) -> tuple[bytes, str, str]:
-        """Return a manifest's bytes, its media type, and the digest that upstream names, or ""."""
+        """Return a manifest's bytes, its media type, and the digest that upstream names, or "".
+
+        Reads at most MAX_MANIFEST_BYTES and does not verify the digest. Raises InvalidArgument if
+        the media type is not a manifest's.
+        """
         repository = await self.open_repository(upstream, name)
         async with repository.request(
             "GET", f"manifests/{reference}", headers=ACCEPT_HEADER
@@ -81,7 +86,10 @@ class UpstreamClient:
     async def stat_blob(
         self, upstream: Upstream, name: str, digest: str
     ) -> tuple[Repository, Descriptor]:
-        """Ask the upstream for the blob's size; return the repository and the descriptor."""
+        """Ask the upstream for the blob's size; return the repository and the descriptor.
+
+        Raises InvalidArgument if upstream reports no size.
+        """
         repository = await self.open_repository(upstream, name)
         async with repository.request("HEAD", f"blobs/{digest}") as response:
             size = response.headers.get("Content-Length", "")

@@ -44,9 +44,11 @@ class ImageReplicator:
         self._visited: set[str] = set()  # digests whose referrers were copied
 
     async def copy_tag(self, tag: str) -> bool:
-        """Copy a tag with its signatures; return False if the target already had the tag.
+        """Copy a tag; return False if the target already had it with the same digest.
 
-        Raises ErrorResponse, Unreachable or DataLoss.
+        Referrers and cosign tags, also of each platform, are copied either way. A referrers
+        fallback tag is merged into the target's list instead of replacing it. Raises ErrorResponse,
+        Unreachable or DataLoss.
         """
         subject = find_subject_digest(tag)
         if subject and format_fallback_tag(subject) == tag:  # the target may have a list of its own
@@ -76,7 +78,10 @@ class ImageReplicator:
                 self._finished_children.add(child)
 
     async def _copy_referrers(self, digest: str, referrers: Referrers, depth: int) -> bool:
-        """Copy referrers recursively; return False if the target already had them all."""
+        """Copy referrers down to `depth` levels, and add them to the target's referrers list.
+
+        Returns False if the target already had all their manifests.
+        """
         is_new = False
         for referrer in referrers.entries if depth else ():
             is_new |= await self._copy_manifest(referrer, 1)
@@ -108,7 +113,10 @@ class ImageReplicator:
         return True
 
     async def _copy_content(self, manifest: ManifestBlob, depth: int) -> None:
-        """Copy the manifest's missing blobs, and its child manifests down to `depth` levels."""
+        """Copy the manifest's missing blobs, and its child manifests down to `depth` levels.
+
+        Skips foreign layers, which have `urls`.
+        """
         document = msgspec.json.decode(manifest.data, type=_Document)
         if depth:
             for child in document.manifests:
@@ -126,7 +134,10 @@ class ImageReplicator:
 
 
 async def _resolve_digest(repository: Repository, tag: str) -> str:
-    """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
+    """Return a tag's digest, or "" if it is missing or forbidden (403).
+
+    Uses HEAD, which doesn't count as a pull.
+    """
     try:
         return await head_manifest(repository, tag, strict=True) or ""
     except ErrorResponse as error:

@@ -34,7 +34,7 @@ class ReplicationSide(Struct, frozen=True):
         return "*" in self.name
 
     def match(self, name: str) -> str | None:
-        """Return the part of `name` matched by `*` ("" without `*`), or None if no match."""
+        """Return the non-empty part of `name` matched by `*` ("" without `*`); None if no match."""
         prefix, star, suffix = self.name.partition("*")
         if not star:
             return "" if name == self.name else None
@@ -49,7 +49,11 @@ class ReplicationSide(Struct, frozen=True):
 
 
 def parse_side(text: str) -> ReplicationSide:
-    """Parse `[[SCHEME://]HOST/]NAME`, where NAME may contain one `*`. Raises InvalidArgument."""
+    """Parse `[[SCHEME://]HOST/]NAME`, where NAME may contain one `*`.
+
+    Raises InvalidArgument. The first segment is a host if it follows a scheme, contains "." or ":",
+    or is "localhost". A docker.io name without a slash gets `library/`.
+    """
     scheme = next((scheme for scheme in _SCHEME_PREFIXES if text.startswith(scheme)), "")
     rest = text.removeprefix(scheme).strip("/")
     first, slash, name = rest.partition("/")

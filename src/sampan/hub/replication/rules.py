@@ -66,6 +66,7 @@ class ReplicationRule(Struct, frozen=True, kw_only=True):
 
     @property
     def state(self) -> str:
+        """One of "copying", "waiting" (no run has ended yet), "failed" or "done"."""
         if self.is_running:
             return "copying"
         if not self.ended_ns:
@@ -79,7 +80,11 @@ class ReplicationRuleNotFound(NotFound):
 
 
 def add(connection: Connection, rule: NewReplicationRule, creator: str) -> None:
-    """Create a rule, which is due immediately. Raises InvalidArgument, AlreadyExists."""
+    """Create a rule, which is due immediately.
+
+    Raises AlreadyExists for a duplicate name. Raises InvalidArgument for an invalid name, side or
+    tag pattern, an interval below MIN_INTERVAL_S, or `at_push` with a remote source.
+    """
     name = rule.name.strip()
     if not 1 <= len(name) <= 100 or not name.isprintable():
         raise InvalidArgument("a copy's name has 1 to 100 characters")
@@ -126,6 +131,7 @@ def schedule_now(connection: Connection, name: str) -> None:
 
 
 def list_rules(connection: Connection) -> list[ReplicationRule]:
+    """Return all replication rules, sorted by name."""
     return [_make_rule(row) for row in connection.execute(select(copies).order_by(copies.c.name))]
 
 
@@ -145,7 +151,11 @@ def has_due_rule(connection: Connection) -> bool:
 
 
 def _match_claimable(now: int) -> ColumnElement[bool]:
-    """Return a condition on `copies`: the rule is due, and no hub is running it."""
+    """Return a condition on `copies`: the rule is active and due, and no hub is running it.
+
+    A claim more than CLAIM_TTL_NS from `now` is ignored. A due time more than one interval ahead
+    indicates a clock change and counts as due.
+    """
     claimed_ns = copies.c.claimed_ns
     due_ns = copies.c.due_ns
     is_unclaimed = or_(
@@ -156,7 +166,10 @@ def _match_claimable(now: int) -> ColumnElement[bool]:
 
 
 def claim_due(connection: Connection) -> ReplicationRule | None:
-    """Claim the most overdue rule for this hub and clear its log; return None if none is due."""
+    """Claim the most overdue rule for this hub, set its start time and clear its log.
+
+    Returns the rule as it was before the claim, or None if none is due.
+    """
     now = time.time_ns()
     due = _match_claimable(now)
     row = connection.execute(select(copies).where(due).order_by(copies.c.due_ns).limit(1)).first()
@@ -173,7 +186,7 @@ def claim_due(connection: Connection) -> ReplicationRule | None:
 
 
 def renew_claim(connection: Connection, rule: ReplicationRule, log: str) -> bool:
-    """Extend the claim and store the log so far; return False if the rule was removed."""
+    """Extend the claim and store the log's tail; return False if the rule was removed."""
     values = {"claimed_ns": time.time_ns(), "log": log[-MAX_LOG_LENGTH:]}
     return bool(connection.execute(update(copies).filter_by(id=rule.id).values(values)).rowcount)
 
@@ -183,7 +196,8 @@ def finish_run(
 ) -> None:
     """Record a run's result, release the claim and schedule the next run.
 
-    The interval counts from the start of this run. A run requested in the meantime remains due.
+    Stores only the log's last MAX_LOG_LENGTH characters. The interval counts from the start of this
+    run; without one, no run is scheduled. A run requested in the meantime remains due.
     """
     next_due = copies.c.begun_ns + rule.every_s * 10**9 if rule.every_s else null()
     connection.execute(
@@ -215,6 +229,7 @@ def get_oldest_administrator(connection: Connection) -> str:
 
 
 def _make_rule(row: Row[tuple[object, ...]]) -> ReplicationRule:
+    """Convert a row to a rule with parsed sides; it is running if its claim has not expired."""
     return make_record(
         ReplicationRule,
         row,

@@ -91,7 +91,11 @@ class ReplicationRunner(Collaborator):
             log.exception("copy broke rule=%s", rule.name)
 
     async def _run_rule(self, rule: ReplicationRule) -> None:
-        """Copy the rule's images while renewing its claim, then store the result and the log."""
+        """Copy the rule's images while renewing its claim, then store the result and the log.
+
+        A registry or network error, or else the first failed tag, is stored as the run's problem
+        instead of being raised.
+        """
         run_log = _RunLog()
         problem = ""
         renewal = asyncio.create_task(self._renew_claim(rule, run_log))
@@ -118,6 +122,10 @@ class ReplicationRunner(Collaborator):
             await self.database.write(rules.renew_claim, rule, run_log.text)
 
     async def _copy(self, rule: ReplicationRule, run_log: "_RunLog") -> None:
+        """Copy each repository that the rule covers; note in `run_log` if none matches.
+
+        An error outside a single tag stops the run.
+        """
         http_hosts = tuple(
             side.host for side in (rule.source, rule.target) if side.scheme == "http"
         )
@@ -141,7 +149,10 @@ class ReplicationRunner(Collaborator):
         target: str,
         run_log: "_RunLog",
     ) -> None:
-        """Copy the selected tags of one repository; a failing tag doesn't stop the others."""
+        """Copy the selected tags of one repository; a failing tag doesn't stop the others.
+
+        Records each tag's result in `run_log`, or "no such tags" if none is selected.
+        """
         reference = self._make_reference(rule.source, source)
         remote_tags = await ManifestResolver(registries).list_tags(
             reference, credentials=self._make_credentials(rule, rule.source, source, PULL_ACTIONS)
@@ -179,7 +190,10 @@ class ReplicationRunner(Collaborator):
         return [(name, rule.target.expand(rest)) for name, rest in pairs if rest is not None]
 
     async def _read_catalog(self, registries: Registries, rule: ReplicationRule) -> list[str]:
-        """Return the names of all repositories in the rule's source registry."""
+        """Return the names of all repositories in the rule's source registry.
+
+        Raises InvalidArgument if its catalog cannot be read.
+        """
         repository = await self._open_repository(
             registries, rule, rule.source, "catalog", PULL_ACTIONS
         )
@@ -215,6 +229,7 @@ class ReplicationRunner(Collaborator):
     def _make_credentials(
         self, rule: ReplicationRule, side: ReplicationSide, name: str, actions: str
     ) -> Credentials:
+        """Return a token of the rule's creator for this hub, or else the rule's login, if any."""
         if side.is_local:
             return Credentials(registry_token=self.make_token(rule.creator, name, actions))
         if not rule.username:
@@ -249,6 +264,7 @@ class _RunLog:
 
 
 def _list_repositories(connection: Connection) -> list[str]:
+    """Return the "namespace/name" of every repository that is not pending."""
     query = select(namespaces.c.name + "/" + repositories.c.name).join_from(
         repositories, namespaces
     )
@@ -264,7 +280,7 @@ def _list_children(connection: Connection, name: str, digest: str) -> list[str]:
 
 
 def _list_triggered_by_push(connection: Connection) -> list[str]:
-    """Return the names of rules that run at a push, if a tag has moved since their last start."""
+    """Return the names of idle `at_push` rules whose source changed since their last start."""
     push_rules = (rule for rule in rules.list_rules(connection) if rule.at_push)
     return [
         rule.name
@@ -290,6 +306,7 @@ def _has_changed_source(connection: Connection, rule: ReplicationRule) -> bool:
 
 
 def _has_new_push(connection: Connection, rule: ReplicationRule, repository_id: int) -> bool:
+    """Return whether a selected tag, a signature tag or a referrer is newer than the last start."""
     pushed = select(tags.c.name).where(
         tags.c.repository_id == repository_id, tags.c.pushed_ns > rule.begun_ns
     )

@@ -40,9 +40,7 @@ class AttachedArtifact(msgspec.Struct, frozen=True):
     in_index: bool = False
 
     def fetch(self, repository: str) -> str:
-        """Return the command that fetches or verifies this statement in the repository
-        `repository`.
-        """
+        """Return the command that fetches or verifies this statement in `repository`."""
         return kinds.format_pull_command(
             self.kind,
             repository,
@@ -127,6 +125,7 @@ _COLUMNS: tuple[ColumnElement[Any], ...] = (
 
 
 def _list_manifests(connection: Connection, condition: ColumnElement[bool]) -> Sequence[Row[Any]]:
+    """Return the newest MAX_RESULTS matching rows, with a `payload` of None if it is too large."""
     query = select(*_COLUMNS).where(condition).order_by(manifests.c.pushed_ns.desc())
     return connection.execute(query.limit(MAX_RESULTS)).all()
 
@@ -134,7 +133,7 @@ def _list_manifests(connection: Connection, condition: ColumnElement[bool]) -> S
 def _list_cosign_tagged(
     connection: Connection, repository_id: int, images: Iterable[str]
 ) -> Sequence[Row[Any]]:
-    """Return the manifests that cosign's tags attach to these images."""
+    """Return the newest MAX_RESULTS manifests that cosign's tags attach to these images."""
     names = [image.replace(":", "-") + suffix for image in images for suffix in _COSIGN_SUFFIXES]
     join_condition = (manifests.c.repository_id == tags.c.repository_id) & (
         manifests.c.digest == tags.c.digest
@@ -171,7 +170,11 @@ def _list_statements(
 def read_kinds(
     artifact_type: str, payload: bytes | None, tag: str = ""
 ) -> list[kinds.ArtifactKind]:
-    """Return the kinds of statements in a manifest, each once."""
+    """Return the distinct kinds of the manifest's layers, refined by their predicates.
+
+    Without a valid payload or layers, returns the one kind that the artifact type or the tag
+    implies.
+    """
     try:
         document = msgspec.json.decode(payload or b"{}", type=_Document)
     except msgspec.MsgspecError:

@@ -53,6 +53,7 @@ def list_in_namespace(
     limit: int = PAGE_SIZE,
     offset: int = 0,
 ) -> RepositoryPage:
+    """Return a page of the namespace's repositories whose name contains `words`, and the count."""
     condition = namespaces.c.name == namespace
     if words:
         condition &= _NAME.contains(words, autoescape=True)
@@ -70,7 +71,10 @@ def search(
     limit: int = PAGE_SIZE,
     offset: int = 0,
 ) -> RepositoryPage:
-    """Find the repositories that have every word in their name, namespace or short description."""
+    """Find the repositories that have every word in their name, namespace or short description.
+
+    Ignores letter case and any words after the eighth. Without words, all repositories match.
+    """
     condition: ColumnElement[bool] = repositories.c.id.is_not(None)
     for word in words.lower().split()[:8]:
         condition &= or_(
@@ -91,7 +95,10 @@ def list_for_account(
     limit: int = PAGE_SIZE,
     offset: int = 0,
 ) -> RepositoryPage:
-    """List the caller's own repositories and those that they have a role in."""
+    """List the caller's own repositories and those that they have a role in; none if anonymous.
+
+    `words` filters by a substring of the path, ignoring case.
+    """
     if caller.account is None:
         return [], 0
     condition = or_(repositories.c.namespace_id == caller.id, match_shared_with(caller.account))
@@ -105,6 +112,10 @@ def list_for_account(
 def list_starred(
     connection: Connection, caller: Principal, *, limit: int = PAGE_SIZE
 ) -> RepositoryPage:
+    """Return the first page of the caller's starred repositories, most recently updated first.
+
+    An anonymous caller has none.
+    """
     if caller.id is None:
         return [], 0
     starred_ids = select(stars.c.repository_id).filter_by(account_id=caller.id)
@@ -116,7 +127,7 @@ def _make_order(ordering: str, words: str) -> Sequence[ColumnElement[Any]]:
     """Return the SQL sort keys for `ordering`.
 
     BEST_MATCH ranks exact name matches first, then name prefixes, then path prefixes, each by most
-    recent push. Without search words, it sorts by the last update.
+    recent push. BEST_MATCH without search words, or an unknown ordering, sorts by the last update.
     """
     term = "-".join(words.lower().split())
     if ordering != BEST_MATCH or not term:
@@ -147,7 +158,10 @@ def _list_visible(
 def find_last_pushes(
     connection: Connection, listed_repositories: Iterable[HubRepository]
 ) -> dict[int, LastPush]:
-    """Return each repository's newest tag, excluding cosign tags, by repository ID."""
+    """Return each repository's newest tag, excluding cosign tags, by repository ID.
+
+    A repository without such a tag is omitted.
+    """
     other = tags.alias()
     newest = (
         select(other.c.name)
@@ -176,7 +190,7 @@ def filter_automated(
 def count_stored_bytes(
     connection: Connection, listed_repositories: Iterable[HubRepository]
 ) -> dict[int, int]:
-    """Return the size of each repository's blobs, by its id."""
+    """Return the size of each repository's blobs by its id, including released blobs; 0 if none."""
     ids = [repository.id for repository in listed_repositories]
     rows = connection.execute(
         select(repository_blobs.c.repository_id, func.sum(blobs.c.size).label("size"))

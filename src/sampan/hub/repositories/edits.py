@@ -46,8 +46,9 @@ def create(
     full_description: str = "",
     quotas: DefaultQuotas,
 ) -> HubRepository:
-    """Create a repository after checking the caller's permission.
+    """Create a repository after checking the caller's permission, and write an audit entry.
 
+    Takes over the pending repository of an unfinished push, and deletes an alias of that name.
     Raises InvalidField, AlreadyExists, MissingRight, NamespaceNotFound or PrivateQuotaExceeded.
     """
     path = f"{namespace}/{name}"
@@ -78,9 +79,10 @@ def edit(
     is_private: bool | None = None,
     quotas: DefaultQuotas,
 ) -> None:
-    """Change the settings that aren't None, with audit entries. Does not check permissions.
+    """Change the settings that aren't None, with audit entries.
 
-    Raises InvalidField or PrivateQuotaExceeded.
+    Does not check permissions. Always sets the update time. Raises InvalidField, or
+    PrivateQuotaExceeded when making a public repository private.
     """
     values: dict[str, object] = {"updated_ns": time.time_ns()}
     if description is not None:
@@ -100,7 +102,7 @@ def edit(
 
 
 def remove(connection: Connection, caller: Principal, namespace: str, name: str) -> list[str]:
-    """Delete a repository and return the IDs of its unfinished uploads.
+    """Delete a repository, write an audit entry, and return the IDs of its unfinished uploads.
 
     The caller must delete the uploads' files. Blobs are left to garbage collection. Raises
     RepositoryNotFound or MissingRight.
@@ -136,7 +138,11 @@ def remove_tags(
 def set_star(
     connection: Connection, caller: Principal, namespace: str, name: str, *, starred: bool
 ) -> None:
-    """Add or remove the caller's star. Raises RepositoryNotFound, Denied."""
+    """Add or remove the caller's star, and recount the repository's stars.
+
+    Idempotent. Raises RepositoryNotFound, or Denied for an anonymous caller, a read-only token or
+    an organisation token.
+    """
     repository_id = require_readable(connection, caller, namespace, name).repository.id
     if not caller.can_write or caller.is_organisation:  # checked second, to keep hidden ones hidden
         raise Denied("this access token can't star repositories")

@@ -40,7 +40,10 @@ def pair_with_layers(config: bytes, layers: Sequence[ManifestLayerInfo]) -> list
 
 
 def format_instruction(created_by: str) -> str:
-    """Convert a history entry's `created_by` to an approximate Dockerfile instruction."""
+    """Convert a history entry's `created_by` to an approximate Dockerfile instruction.
+
+    Drops the `#(nop)` prefix and a "# buildkit" suffix, and turns `/bin/sh -c` into RUN.
+    """
     text = created_by.strip()
     for prefix, replacement in (
         ("/bin/sh -c #(nop) ", ""),

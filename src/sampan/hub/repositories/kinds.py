@@ -97,7 +97,10 @@ def is_generic_type(artifact_type: str) -> bool:
 
 
 def classify(artifact_type: str, layers: Iterable[str] = (), *, tag: str = "") -> ArtifactKind:
-    """Classify a manifest by its artifact type, its layers' media types, or its tag."""
+    """Classify a manifest by its artifact type, else its layers' media types, else a cosign tag.
+
+    If none is recognised, returns IMAGE for an image config type and otherwise ARTIFACT.
+    """
     for media_type in (artifact_type, *layers):
         for prefix, kind in _KIND_BY_MEDIA_TYPE:
             if media_type.startswith(prefix):
@@ -127,7 +130,9 @@ def format_pull_command(
 ) -> str:
     """Return the command that fetches an artifact, by tag if it has one.
 
-    With `in_index`, `tag` and `digest` refer to the index that contains the artifact.
+    With `in_index`, `tag` and `digest` refer to the index that contains the artifact, and the
+    command is `imagetools inspect`. Falls back to `oras pull` if the kind's command needs a tag or
+    subject that is missing.
     """
     template = _IN_INDEX_COMMANDS.get(kind, _INSPECT_COMMAND) if in_index else kind.command
     if ("{version}" in template and not tag) or ("{subject}" in template and not subject):

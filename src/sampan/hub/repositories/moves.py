@@ -40,8 +40,9 @@ class NamespaceNotFound(NotFound):
 def rename(
     connection: Connection, caller: Principal, namespace: str, name: str, *, to: str
 ) -> HubRepository:
-    """Rename a repository within its namespace.
+    """Rename a repository within its namespace, with an audit entry, and return it.
 
+    Needs the delete right; with an unchanged name it needs only the edit right and does nothing.
     Tokens limited to the old name also get access to the new name. Raises RepositoryNotFound,
     MissingRight, InvalidField, AlreadyExists.
     """
@@ -79,9 +80,11 @@ def transfer(
 ) -> HubRepository:
     """Transfer a repository to a namespace in which the caller may create repositories.
 
-    Team roles are removed. Webhooks and builds continue, on behalf of the new owner if their holder
-    has lost permission. Raises RepositoryNotFound, MissingRight, NamespaceNotFound, AlreadyExists,
-    PrivateQuotaExceeded or StorageQuotaExceeded.
+    Needs the delete right; with an unchanged namespace it does nothing. Team roles and the new
+    owner's collaborator role are removed, and both owners get an audit entry. Webhooks and builds
+    continue, on behalf of the new owner if their holder has lost permission. Raises
+    RepositoryNotFound, MissingRight, NamespaceNotFound, AlreadyExists, PrivateQuotaExceeded or
+    StorageQuotaExceeded.
     """
     repository = require_right(connection, caller, namespace, name, Right.EDIT).repository
     if to == repository.namespace:
@@ -112,7 +115,11 @@ def transfer(
 def _move(
     connection: Connection, caller: Principal, repository: HubRepository, namespace: str, name: str
 ) -> HubRepository:
-    """Move the repository to an available name, and keep the old name as an alias."""
+    """Move the repository to an available name, and keep the old name as an alias.
+
+    Deletes a pending repository of the new name, and sets the update time. Returns the moved
+    repository.
+    """
     owner = select(namespaces.c.id).filter_by(name=namespace).scalar_subquery()
     connection.execute(
         delete(repositories).filter_by(namespace_id=owner, name=name)

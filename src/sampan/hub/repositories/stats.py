@@ -58,7 +58,7 @@ class StorageUsageCache:
         self._cached: StorageBreakdown | None = None
 
     def read(self, connection: Connection) -> StorageBreakdown | None:
-        """Return the breakdown; None in a large hub before its first count."""
+        """Recount in a small hub; in a large hub return the cached count, or None before one."""
         return self._cached if _has_many_links(connection, true()) else self.recount(connection)
 
     def read_owner_usage(
@@ -97,13 +97,17 @@ def _select_links() -> Select[str]:
 
 
 def _has_many_links(connection: Connection, condition: ColumnElement[bool]) -> bool:
+    """Return whether more than MAX_LIVE_COUNT_LINKS repository-blob links match the condition."""
     return bool(
         connection.scalar(_select_links().where(condition).offset(MAX_LIVE_COUNT_LINKS).limit(1))
     )
 
 
 def list_pulls(connection: Connection, repository_id: int | None = None) -> list[tuple[date, int]]:
-    """Return each of the last days with the pulls of one repository or of all, oldest first."""
+    """Return (date, pulls) for each of the last HISTORY_DAYS, oldest first, including zeros.
+
+    Counts one repository, or all if `repository_id` is None.
+    """
     today = get_today()
     query = select(pull_days.c.day, func.sum(pull_days.c.pulls)).group_by(pull_days.c.day)
     if repository_id is not None:
@@ -114,7 +118,7 @@ def list_pulls(connection: Connection, repository_id: int | None = None) -> list
 
 
 def _list_largest_repositories(connection: Connection) -> list[tuple[str, int]]:
-    """Return the paths and sizes of the repositories with the most bytes."""
+    """Return the paths and blob sizes of the TOP_COUNT largest non-pending repositories."""
     sizes = (
         select(repository_blobs.c.repository_id, func.sum(blobs.c.size).label("size"))
         .join_from(repository_blobs, blobs)
@@ -133,7 +137,7 @@ def _list_largest_repositories(connection: Connection) -> list[tuple[str, int]]:
 
 
 def _list_largest_owners(connection: Connection) -> list[tuple[str, int]]:
-    """Return the names and sizes of the owners with the most bytes; a shared layer counts once."""
+    """Return the names and sizes of the TOP_COUNT largest owners; a shared layer counts once."""
     links = (
         select(repositories.c.namespace_id, repository_blobs.c.digest)
         .join_from(repository_blobs, repositories)

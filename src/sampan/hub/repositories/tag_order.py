@@ -16,4 +16,5 @@ def make_version_key(name: str) -> tuple[tuple[int, ...], bool, str, str]:
 
 
 def _pad_numbers(text: str) -> str:
+    """Zero-pad each number in the text to 20 digits, so that numbers sort by value."""
     return _NUMBER_PATTERN.sub(lambda number: number[0].zfill(20), text) if text else ""

@@ -62,7 +62,7 @@ class TagPlatform(msgspec.Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """Return the platform as `os/architecture[/variant]`."""
+        """Return the platform as `os/architecture[/variant]`, defaulting to linux/unknown."""
         parts = [self.os or "linux", self.architecture or "unknown", self.variant]
         return "/".join(part for part in parts if part)
 
@@ -144,6 +144,7 @@ def list_tags(
     """Return one page of the tags whose name contains `name`, and the total count.
 
     `attached` selects only attachments such as signatures (True) or excludes them (False).
+    `ordering` is a key of ORDERINGS, "version" or "-version"; any other means "newest".
     """
     condition = tags.c.repository_id == repository_id
     if attached is not None:
@@ -166,7 +167,10 @@ def list_tags(
 def find_aliases(
     connection: Connection, repository_id: int, listed_tags: Sequence[Tag]
 ) -> dict[str, tuple[list[str], int]]:
-    """Return for each tag's name the newest other tags of its image, and the number of the rest."""
+    """Return for each tag's name the newest other tags of its image, and the number of the rest.
+
+    At most MAX_ALIASES tags are named.
+    """
     rank = func.row_number().over(partition_by=tags.c.digest, order_by=tags.c.pushed_ns.desc())
     count = func.count().over(partition_by=tags.c.digest)
     ranked = (
@@ -186,7 +190,7 @@ def find_aliases(
 
 
 def _list_by_name(connection: Connection, repository_id: int, names: Sequence[str]) -> list[Tag]:
-    """Return the named tags in the given order.
+    """Return the named tags in the given order, skipping unknown names.
 
     Callers sort only the names, which is several times faster than sorting whole rows.
     """
@@ -254,6 +258,11 @@ def _make_tags(connection: Connection, repository_id: int, rows: Sequence[Row[An
 
 
 def _make_tag(row: Row[Any], summary: _ManifestSummary, children: Mapping[str, Row[Any]]) -> Tag:
+    """Build a tag from its row, manifest summary and child manifests.
+
+    An index is an image if it lists images or has no artifact type; anything else is classified.
+    The subject is the manifest's, or else the digest in a cosign tag's name.
+    """
     artifact_type = row.artifact_type or summary.artifact_type
     is_image = row.media_type in INDEX_TYPES and (summary.images or not artifact_type)
     return Tag(
@@ -276,8 +285,9 @@ def _make_tag(row: Row[Any], summary: _ManifestSummary, children: Mapping[str, R
 def _read_summaries(
     connection: Connection, repository_id: int, rows: Sequence[Row[Any]]
 ) -> dict[str, _ManifestSummary]:
-    """Decode indexes and manifests classified by their layers, up to MAX_PAGE_PAYLOAD_BYTES in
-    total.
+    """Return summaries, by digest, of the manifests that need their payload read.
+
+    Stops before MAX_PAGE_PAYLOAD_BYTES is exceeded, but always reads the first.
     """
     sizes = {row.digest: row.size for row in rows if _needs_payload(row)}
     digests: list[str] = []
@@ -298,14 +308,17 @@ def _read_summaries(
 
 
 def _needs_payload(row: Row[Any]) -> bool:
-    """Return whether describing the row's manifest needs its payload, as for an index."""
+    """Return whether the row is an index, or has a generic artifact type and no architecture."""
     return row.media_type in INDEX_TYPES or (
         not row.architecture and kinds.is_generic_type(row.artifact_type)
     )
 
 
 def _summarize_payload(payload: bytes) -> _ManifestSummary:
-    """Extract artifact type, images, attestations and layer types from a manifest's JSON."""
+    """Extract artifact type, images, attestations and layer types from a manifest's JSON.
+
+    Each list is capped at MAX_PLATFORMS. Invalid JSON gives an empty summary.
+    """
     document = _decode(payload)
     children = document.manifests or ()
     return _ManifestSummary(
@@ -339,6 +352,7 @@ def _make_platforms(
     images: Sequence[_Descriptor],
     children: Mapping[str, Row[Any]],
 ) -> tuple[TagPlatform, ...]:
+    """Return a manifest's own platform, or those of an index's images that are in `children`."""
     if row.media_type not in INDEX_TYPES:
         return (_make_platform(row, None),)
     return tuple(
@@ -362,7 +376,7 @@ def _make_platform(row: Row[Any], declared: Mapping[str, Any] | None) -> TagPlat
 
 
 def _is_image(entry: _Descriptor) -> bool:
-    """Return whether the index's entry is an image rather than an attestation."""
+    """Return whether the index's entry is an image; an attestation has the OS "unknown"."""
     return (entry.platform or {}).get("os") != "unknown"
 
 

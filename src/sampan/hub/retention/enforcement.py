@@ -38,7 +38,10 @@ class RepositoryRetention(Struct, frozen=True):
 
 
 def list_repository_rules(connection: Connection, path: str = "") -> list[RepositoryRetention]:
-    """Return the repositories with a rule, below `path`: NAMESPACE[/REPOSITORY], "" for all."""
+    """Return the repositories below `path` that have a rule, their own or their namespace's.
+
+    `path` is NAMESPACE[/REPOSITORY], or "" for all. The result is sorted by path.
+    """
     namespace, _, name = path.partition("/")
     query = select(
         repositories.c.id,
@@ -93,7 +96,10 @@ def preview(connection: Connection, repository_id: int, rule: RetentionRule) -> 
 def preview_namespace(
     connection: Connection, name: str, rule: RetentionRule
 ) -> dict[str, list[TagDecision]]:
-    """Preview a rule for the namespace's first repositories without a rule of their own."""
+    """Preview a rule for the namespace's repositories without a rule of their own, by path.
+
+    Covers only the first MAX_PREVIEW_REPOSITORIES by name, and no pending ones.
+    """
     all_repositories = select(repositories.c.id, repositories.c.name).join(
         namespaces, namespaces.c.id == repositories.c.namespace_id
     )
@@ -107,7 +113,10 @@ def preview_namespace(
 
 
 def list_expired_tags(connection: Connection, path: str) -> dict[str, list[str]]:
-    """Return, by repository, the tags under `path` that retention rules would remove."""
+    """Return, by repository, the tags under `path` that retention rules would remove.
+
+    Every repository with a rule is included, possibly with an empty list.
+    """
     return {
         target.path: [
             decision.tag.name
@@ -126,7 +135,10 @@ class RetentionEnforcer:
         self._quotas = quotas
 
     def apply(self, path: str = "") -> dict[str, list[str]]:
-        """Remove the tags that no rule keeps, and return them by repository."""
+        """Remove the tags under `path` that no rule keeps; log and return them by repository.
+
+        Repositories that lose no tags are omitted.
+        """
         removed: dict[str, list[str]] = {}
         for target in self._database.read_now(list_repository_rules, path):
             if names := self._database.write_now(self._remove_expired, target=target):
@@ -135,7 +147,10 @@ class RetentionEnforcer:
         return removed
 
     def _remove_expired(self, connection: Connection, target: RepositoryRetention) -> list[str]:
-        """Remove the repository's tags that its retention rule doesn't keep; return them."""
+        """Lock the repository, remove the tags that its rule doesn't keep, and return them.
+
+        If the namespace has a quota, their content is released immediately.
+        """
         # Pushes also write this row, so the lock keeps tags from moving before they are deleted.
         row = select(repositories.c.id).filter_by(id=target.id)
         connection.execute(row.with_for_update())

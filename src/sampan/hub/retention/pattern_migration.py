@@ -23,7 +23,10 @@ def _is_glob(pattern: str) -> bool:
 
 
 def _convert_regex(pattern: str, *, protects: bool) -> str:
-    """Rewrite an old regex that would now read as a glob; if it `protects`, it may be kept."""
+    """Rewrite an old regex as `/^regex$/` if it would now be read as a glob with wildcards.
+
+    If it `protects` tags, a pattern like `v*` is kept, because as a glob it protects more.
+    """
     if not _is_glob(pattern) or set(pattern).isdisjoint("*?!"):
         return pattern
     return pattern if protects and _STAR_AFTER_WORD.fullmatch(pattern) else f"/^{pattern}$/"

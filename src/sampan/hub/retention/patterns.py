@@ -34,7 +34,7 @@ class BadTagPattern(InvalidArgument):
 
 
 def is_delimited_regex(text: str) -> bool:
-    """Return whether the text is enclosed in slashes."""
+    """Return whether the text is a non-empty expression enclosed in slashes."""
     return len(text) > 2 and text.startswith("/") and text.endswith("/")
 
 
@@ -92,7 +92,12 @@ def matches_any(name: str, patterns: Iterable[str]) -> bool:
 
 
 def check_pattern(text: str) -> None:
-    """Raise BadTagPattern if the pattern is invalid, cannot match a tag or is a likely mistake."""
+    """Raise BadTagPattern if the pattern is invalid, cannot match a tag or is a likely mistake.
+
+    It must have 1 to MAX_PATTERN_LENGTH printable characters. Outside slashes, characters that no
+    tag has are rejected, as is a glob that starts with "." or "-". The likely mistake is a regex
+    that repeats one letter or digit, like `v*`.
+    """
     if not 1 <= len(text) <= MAX_PATTERN_LENGTH:
         raise BadTagPattern(
             text, f"is not a valid pattern: it must have 1 to {MAX_PATTERN_LENGTH} characters"

@@ -50,7 +50,10 @@ class TagDecision(msgspec.Struct, frozen=True):
 
 
 def check_rule(rule: RetentionRule) -> RetentionRule:
-    """Return the rule if it is valid. Raises BadTagRule, BadTagPattern."""
+    """Return the rule if it has at least one number, and its numbers and patterns are valid.
+
+    Numbers range from 1 to MAX_RULE_VALUE. Raises BadTagRule, BadTagPattern.
+    """
     numbers = (rule.newest, rule.younger_days, rule.pulled_days)
     if all(number is None for number in numbers):
         raise BadTagRule(
@@ -87,8 +90,10 @@ def decide(
 ) -> list[TagDecision]:
     """Decide for each tag, newest first, whether the rule keeps it.
 
-    `contained` has the images of each index; `existing` are all images in the repository, tagged or
-    not.
+    Tags outside `rule.only` are kept, and tags dated in the future do not use up `rule.newest`. An
+    attachment tag is kept only if its image is kept or exists untagged, or if there are no image
+    tags at all. `contained` has the images of each index; `existing` are all images in the
+    repository, tagged or not.
     """
     index_images = contained or {}
     ordered = sorted(tags, key=lambda tag: (-tag.pushed_ns, tag.name))
@@ -126,7 +131,11 @@ def _find_keep_reason(
     newest: Collection[str],
     immutable: Sequence[str],
 ) -> str:
-    """Return the reason why the tag is kept, or "" if there is none."""
+    """Return the first reason why the tag is kept, or "" if there is none.
+
+    The order is: immutable, named in `rule.keep`, among the newest, pushed recently, pulled
+    recently.
+    """
     if matches_any(tag.name, immutable):
         return "immutable"
     if matches_any(tag.name, rule.keep):

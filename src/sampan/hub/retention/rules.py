@@ -1,7 +1,7 @@
 """Storage of retention rules and immutable-tag patterns.
 
     repositories.immutable_tags   NULL, or a JSON list of patterns
-    repositories.retention        NULL, or a Retention as JSON: overrides the namespace's
+    repositories.retention        NULL, or a RetentionRule as JSON: overrides the namespace's
     namespaces.retention          the same, for repositories without one
 
 Functions run in the caller's transaction. Every change writes an audit entry.
@@ -27,7 +27,10 @@ MATCH_ALL = ".*"
 
 
 def check_namespace_owner(connection: Connection, caller: Principal, namespace: str) -> None:
-    """Raise Denied unless the caller owns the account or organisation."""
+    """Raise Denied unless the caller owns the account or organisation, or administers the hub.
+
+    An access token needs the admin scope.
+    """
     _, context = read_access_context(connection, caller, namespace, "-")  # never a repository name
     if find_level(context)[0] < Level.OWNER:
         raise Denied(f"only owners can set rules for {namespace}")
@@ -51,7 +54,7 @@ def read_immutable(connection: Connection, repository_id: int) -> tuple[str, ...
 
 
 def set_immutable(connection: Connection, repository_id: int, patterns: Sequence[str]) -> None:
-    """Replace the immutable-tag patterns; an empty list makes all tags mutable.
+    """Replace the immutable-tag patterns, without duplicates; an empty list makes all mutable.
 
     Raises BadTagRule or BadTagPattern.
     """
@@ -65,7 +68,7 @@ def set_immutable(connection: Connection, repository_id: int, patterns: Sequence
 def list_matching_tags(
     connection: Connection, repository_id: int, patterns: Sequence[str]
 ) -> list[str]:
-    """Return the repository's tags that match the patterns. Raises BadTagRule, BadTagPattern."""
+    """Return the sorted tags that match any pattern. Raises BadTagRule, BadTagPattern."""
     check_patterns(patterns)
     query = select(tags.c.name).filter_by(repository_id=repository_id).order_by(tags.c.name)
     return [name for name in connection.scalars(query) if matches_any(name, patterns)]

@@ -124,7 +124,10 @@ class LdapDirectory:
         )
 
     def authenticate(self, name: str, password: str) -> Person | None:
-        """Return the user, or None if the credentials are wrong. Raises LdapUnavailable."""
+        """Return the user, or None if the credentials are wrong, empty or contain NUL.
+
+        Raises LdapUnavailable.
+        """
         if not name or not password or "\0" in name + password:
             return None
         return self._run_limited(lambda: self._authenticate(name, password))
@@ -161,7 +164,11 @@ class LdapDirectory:
         return self._run_limited(operation)
 
     def _look_up(self, service: Any, subjects: Sequence[str]) -> list[_Entry]:
-        """Search the entries of these subjects, halving the list if the server's limit is hit."""
+        """Search the entries of these subjects, halving the list if the server's limit is hit.
+
+        Drops results with other subjects. Raises LdapUnavailable if a single subject hits the
+        limit.
+        """
         clauses = "".join(map(_make_clause, subjects))
         entries = self._search(
             service, f"(&{self._all_users_filter}(|{clauses}))", allow_truncated=True
@@ -184,7 +191,11 @@ class LdapDirectory:
         return self._settings.filter.replace("{name}", "*")
 
     def _authenticate(self, name: str, password: str) -> Person | None:
-        """Bind as the person with the password; return the person, or None if that fails."""
+        """Bind as the person with the password; return the person, or None if that fails.
+
+        With a DN template, binds directly and reads the entry as that user. Otherwise finds the
+        entry as the service account first.
+        """
         settings = self._settings
         if settings.template:
             dn = settings.template.replace("{name}", escape_rdn(name))
@@ -201,7 +212,11 @@ class LdapDirectory:
                 return self._make_person(service, user_entry, name) if user_connection else None
 
     def _read_user_entry(self, user_connection: Any, dn: str, name: str) -> _Entry | None:
-        """Read a person's entry over their own connection; it may show no attributes."""
+        """Read a person's entry over their own connection.
+
+        With a search base, searches by name and may return None. Otherwise reads `dn`, falling back
+        to an entry without attributes.
+        """
         if self._settings.base:
             return self._find_entry(user_connection, name)
         user_connection.search(dn, "(objectClass=*)", ldap3.BASE, attributes=self._attributes)
@@ -245,7 +260,11 @@ class LdapDirectory:
         return _read_entries(results)
 
     def _make_person(self, connection: Any, entry: _Entry, name: str) -> Person:
-        """Convert an entry to a Person, searching for its groups if `groups_base` is set."""
+        """Convert an entry to a Person, also searching for its groups if `groups_base` is set.
+
+        `name` is used if the entry has no name attribute. Each group appears as its lowercase DN
+        and as its short name.
+        """
         settings = self._settings
         groups = set(entry.get_values(settings.groups_attribute))
         if settings.groups_base:
@@ -276,7 +295,11 @@ class LdapDirectory:
 
     @contextmanager
     def _connect(self, user: str, password: str) -> Iterator[Any]:
-        """Yield a bound connection, or None if the password is wrong."""
+        """Yield a bound connection, or None if the server rejects the bind; close it afterwards.
+
+        An empty `user` binds anonymously, and ldap:// uses STARTTLS. Raises LdapUnavailable for
+        other bind failures.
+        """
         connection = ldap3.Connection(
             self._server,
             user or None,
@@ -303,10 +326,10 @@ class LdapDirectory:
                 connection.socket.close()
 
     def _run_limited(self, operation: Callable[[], T]) -> T:
-        """Run `operation` under the concurrency limit, and back off if it fails to reach the
-        server.
+        """Run `operation` under the concurrency limit; back off after an LDAP or network error.
 
-        Raises LdapUnavailable on failure, during the backoff, or if no slot becomes free.
+        Raises LdapUnavailable on failure, during the backoff, or if no slot becomes free. After
+        such a timeout, calls do not wait for a slot until an operation ends.
         """
         if self._clock() < self._backoff_until_s:
             raise LdapUnavailable("a recent request got no response")
@@ -324,7 +347,10 @@ class LdapDirectory:
 
 
 def _make_clause(subject: str) -> str:
-    """Make a filter clause that finds the entry of a subject, and perhaps others."""
+    """Make a filter clause that finds the entry of a subject, and perhaps others.
+
+    A UUID is matched by entryUUID, hexadecimal text by objectGUID, and a DN by its first component.
+    """
     if "=" not in subject:
         if "-" in subject:
             return f"(entryUUID={escape_filter_chars(subject)})"
@@ -347,7 +373,7 @@ def _read_entries(results: list[dict[str, Any]]) -> list[_Entry]:
 
 
 def _list_group_names(group: str) -> tuple[str, ...]:
-    """Return a group's DN and the value of its first component, in lowercase."""
+    """Return a group's DN and its first component's value, in lowercase; only the name if no DN."""
     try:
         short = parse_dn(group)[0][1]
     except LDAPException:

@@ -138,7 +138,10 @@ def find_linked(connection: Connection, rules: AdmissionRules, subject: str) -> 
 def link_account(
     connection: Connection, rules: AdmissionRules, subject: str, account: Account
 ) -> None:
-    """Link the account with a subject, replacing its older link. Raises Conflict."""
+    """Link the account with a subject, replacing its older link, and write an audit entry.
+
+    Raises Conflict if the subject is linked to another account.
+    """
     holder = find_linked(connection, rules, subject)
     if holder is not None and holder.id != account.id:
         raise Conflict(f"that SSO user is already linked to the account {holder.name}")
@@ -157,14 +160,15 @@ def link_account(
 
 
 def unlink_account(connection: Connection, provider: str, account: Account) -> None:
+    """Delete the account's link to the provider, if any, without an audit entry."""
     connection.execute(delete(outside_logins).filter_by(provider=provider, account_id=account.id))
 
 
 def release_account(connection: Connection, account: Account) -> None:
     """Unlink an account from single sign-on, so that the next user with its name gets it.
 
-    Revokes its access tokens, sessions and administrator status, and enables the account. Raises
-    Conflict if it is not linked.
+    Revokes its access tokens, sessions and administrator status, enables the account, and writes
+    audit entries. Raises Conflict if it is not linked.
     """
     condition = outside_logins.c.account_id == account.id
     deleted = connection.execute(delete(outside_logins).where(condition)).rowcount
@@ -179,7 +183,10 @@ def release_account(connection: Connection, account: Account) -> None:
 
 
 def record_seen(connection: Connection, provider: str, account: Account) -> None:
-    """Record that the provider has just confirmed the user, and lift any suspension."""
+    """Record that the provider has just confirmed the user; clear any warning and suspension.
+
+    An account that was disabled for another reason remains disabled.
+    """
     condition = (outside_logins.c.provider == provider) & (
         outside_logins.c.account_id == account.id
     )
@@ -191,7 +198,11 @@ def record_seen(connection: Connection, provider: str, account: Account) -> None
 
 
 def _find_linkable(connection: Connection, rules: AdmissionRules, person: Person) -> Account | None:
-    """Find an existing account for the person: an ownerless one, or one that `link` allows."""
+    """Find an existing account for the person: an ownerless one, or one that `link` allows.
+
+    An ownerless account of that name always matches. Otherwise linking needs an ASCII name or a
+    confirmed email address, and never selects an administrator.
+    """
     account = users.find(connection, to_account_name(person.name))
     if account is not None and account.is_ownerless:
         return account
@@ -208,7 +219,11 @@ def _find_linkable(connection: Connection, rules: AdmissionRules, person: Person
 def _create_account(
     connection: Connection, rules: AdmissionRules, person: Person, chosen_name: str
 ) -> Account:
-    """Create an account without a password for the person, if the rules allow that."""
+    """Create an account without a password for the person, with a valid email address confirmed.
+
+    The name is `chosen_name`, or is derived from `name` or else `other_name`. Raises
+    AccountNameTaken, InvalidAccountName, or Unauthenticated if the rules forbid new accounts.
+    """
     if not rules.make_accounts:
         raise Unauthenticated(
             f"{person.name} is known to the identity provider, but has no account on this hub"
@@ -231,6 +246,7 @@ def _create_account(
 def to_account_name(text: str) -> str:
     """Convert a name to an account name: `José.Doe@example.org` -> `jose.doe`.
 
+    Other separators than a single "." or "_" become "-", and the result has at most 30 characters.
     Returns "" if the name has non-Latin letters.
     """
     latin = text.partition("@")[0].casefold().translate(_LATIN_TRANSLITERATION)
@@ -251,7 +267,8 @@ def sync_teams(
     """Synchronize the account's membership in the mapped teams with its groups.
 
     Creates missing teams and organisation memberships. A plain member who leaves their last team
-    also leaves the organisation. Does nothing if `groups` is None.
+    also leaves the organisation. Logs and skips a missing organisation, and logs if no rule
+    matches. Only logs a warning if `groups` is None.
     """
     if not rules:
         return

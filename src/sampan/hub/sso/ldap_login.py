@@ -39,7 +39,11 @@ class LdapAuthenticator(Struct, frozen=True):
     database: HubDatabase
 
     def is_responsible_for(self, account: Account | None) -> bool:
-        """Return whether to try LDAP for this account; never for a local administrator."""
+        """Return whether to try LDAP for this account.
+
+        True for an unknown name, an LDAP account or an ownerless account; otherwise only if linking
+        is enabled and the account is not an administrator.
+        """
         if account is None or account.by_ldap or account.is_ownerless:
             return True
         return self.rules.link != "never" and not account.is_admin
@@ -47,7 +51,7 @@ class LdapAuthenticator(Struct, frozen=True):
     def authenticate(self, name: str, password: str) -> Account | None:
         """Verify the password with LDAP and return the account, or None if it is wrong.
 
-        Creates or links the account if needed and updates its teams (`people.admit`). Raises
+        Creates or links the account if needed and updates its teams (`identities.admit`). Raises
         Unavailable or Unauthenticated.
         """
         person = self.directory.authenticate(name, password)

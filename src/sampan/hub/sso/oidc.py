@@ -63,7 +63,11 @@ async def _fetch_json(
     headers: Mapping[str, str] | None = None,
     form: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    """Request a JSON object from the provider. Raises SsoLoginFailed or ProviderUnavailable."""
+    """Request a JSON object from the provider, following redirects only for GET.
+
+    Raises ProviderUnavailable for a network error, a non-JSON body, 5xx, 429 or rejected client
+    credentials, and SsoLoginFailed for any other 4xx.
+    """
     try:
         async with (
             open_session(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S), trust_env=True) as session,
@@ -194,14 +198,15 @@ class OidcProvider:
         return set((await self._fetch_metadata()).scopes_supported) - set(self.settings.scopes)
 
     def check_issuer(self, issuer: str) -> None:
-        """Raise SsoLoginFailed if the response names another issuer (RFC 9207)."""
+        """Raise SsoLoginFailed if the response names another issuer (RFC 9207); "" is accepted."""
         if issuer and issuer.rstrip("/") != self.settings.issuer.rstrip("/"):
             raise SsoLoginFailed("the response is from a different provider")
 
     async def finish_login(self, code: str, state: OidcState, redirect_uri: str) -> LoginResult:
-        """Exchange the authorization code, verify the ID token and return the signed-in user.
+        """Exchange the authorization code, verify the ID token and nonce, and return the user.
 
-        Raises SsoLoginFailed or ProviderUnavailable.
+        Missing claims are fetched from the userinfo endpoint. Raises SsoLoginFailed or
+        ProviderUnavailable.
         """
         metadata = await self._fetch_metadata()
         form = {
@@ -237,7 +242,11 @@ class OidcProvider:
     async def _add_userinfo(
         self, metadata: _Metadata, tokens: _Tokens, claims: dict[str, Any]
     ) -> dict[str, Any]:
-        """Add claims from the userinfo endpoint if required claims are missing."""
+        """Add claims from the userinfo endpoint if required claims are missing; `claims` win.
+
+        Needs an endpoint and an access token. Raises SsoLoginFailed if the subject is missing or
+        differs.
+        """
         if (
             metadata.userinfo_endpoint
             and tokens.access_token
@@ -261,7 +270,11 @@ class OidcProvider:
         return _add_query(endpoint, query) if endpoint else ""
 
     async def verify_logout_token(self, token: str) -> LogoutClaims:
-        """Check a back-channel logout token. Raises SsoLoginFailed, ProviderUnavailable."""
+        """Verify a back-channel logout token, and return its subject and session.
+
+        Raises SsoLoginFailed if it is invalid, is not a logout token, is over five minutes old or
+        names neither. Raises ProviderUnavailable.
+        """
         claims = await self._verify(await self._fetch_metadata(), token, ("iat", "iss", "aud"))
         if "nonce" in claims or _LOGOUT_EVENT not in (claims.get("events") or {}):
             raise SsoLoginFailed("not a logout token")
@@ -275,7 +288,7 @@ class OidcProvider:
     async def _fetch_metadata(self) -> _Metadata:
         """Return the discovery document, cached for an hour.
 
-        Raises ProviderUnavailable if invalid.
+        Raises ProviderUnavailable if it is unreachable, invalid or names another issuer.
         """
         cache = self._cache
         issuer = self.settings.issuer
@@ -292,7 +305,10 @@ class OidcProvider:
         return cache.metadata
 
     async def _redeem(self, metadata: _Metadata, form: dict[str, str]) -> _Tokens:
-        """Exchange the code or refresh token in `form` for tokens at the token endpoint."""
+        """Exchange the code or refresh token in `form` for tokens at the token endpoint.
+
+        May add the client credentials to `form`. Raises SsoLoginFailed or ProviderUnavailable.
+        """
         headers = self._add_client_credentials(metadata, form)
         response = await _fetch_json(
             self._tls, "POST", metadata.token_endpoint, headers=headers, form=form
@@ -318,7 +334,7 @@ class OidcProvider:
         return {}
 
     async def _verify_id_token(self, metadata: _Metadata, token: str) -> dict[str, Any]:
-        """Verify an ID token and return its claims."""
+        """Verify an ID token, including `azp`, and return its claims. Raises SsoLoginFailed."""
         claims = await self._verify(metadata, token, ("exp", "iat", "iss", "aud", "sub"))
         if claims.get("azp", self.settings.client_id) != self.settings.client_id:
             raise SsoLoginFailed("the token was issued for another client")
@@ -327,7 +343,10 @@ class OidcProvider:
     async def _verify(
         self, metadata: _Metadata, token: str, required: tuple[str, ...]
     ) -> dict[str, Any]:
-        """Verify the provider's JWT, which must have the `required` claims; return its claims."""
+        """Verify the provider's JWT, which must have the `required` claims; return its claims.
+
+        Checks signature, issuer, audience and times, with LEEWAY_S. Raises SsoLoginFailed.
+        """
         try:
             algorithms = ALGORITHMS & set(metadata.id_token_signing_alg_values_supported)
             claims: dict[str, Any] = jwt.decode(
@@ -344,9 +363,10 @@ class OidcProvider:
         return claims
 
     async def _get_signing_key(self, metadata: _Metadata, header: Mapping[str, Any]) -> jwt.PyJWK:
-        """Return the token's signing key, refetching the key set if needed.
+        """Return the token's signing key, refetching the key set at most every five seconds.
 
-        Raises SsoLoginFailed.
+        A token without a key ID gets the only key, if there is just one. Raises SsoLoginFailed for
+        an unknown key.
         """
         cache = self._cache
         key_id = header.get("kid")
@@ -368,7 +388,11 @@ class OidcProvider:
         return {settings.name_claim, settings.groups_claim, "email"} <= set(claims)
 
     def _make_person(self, claims: Mapping[str, Any]) -> Person:
-        """Convert claims to a Person, setting `email` only if the provider verified it."""
+        """Convert claims to a Person, setting `email` only if the provider verified it.
+
+        The name falls back to the email address and then the subject. `other_name` is the address,
+        even if unverified.
+        """
         email = str(claims.get("email") or "")
         verified = claims.get("email_verified") in {True, "true"}
         return Person(
@@ -384,8 +408,9 @@ class OidcProvider:
 def _read_groups(claims: Mapping[str, Any], claim: str) -> frozenset[str] | None:
     """Return the lowercase group names, or None if the provider withheld them.
 
-    Providers leave the claim out for people in no group. Entra ID also does for people in more than
-    200, and then says in `_claim_names` where to ask (OpenID Connect Core 5.6.2).
+    A string is split at commas and whitespace, and "/a/b" also gives "b". Providers leave the claim
+    out for people in no group. Entra ID also does for people in more than 200, and then says in
+    `_claim_names` where to ask (OpenID Connect Core 5.6.2).
     """
     groups = claims.get(claim) or []
     if not groups and claim in (claims.get("_claim_names") or {}):

@@ -91,7 +91,11 @@ class OidcRevalidator(Struct, frozen=True):
     async def _record_result(
         self, link: Row[Any], token: str | None, person: Person | None
     ) -> None:
-        """Store the new refresh token (None if rejected), and update the account and its teams."""
+        """Store the new refresh token (None if rejected), unless a sign-in replaced the old one.
+
+        An accepted token also marks the user as seen, and `person` updates the teams. Does nothing
+        for a deleted account.
+        """
         sealed = self.sealer.seal(token) if token else None
 
         def store(connection: Connection) -> None:

@@ -104,7 +104,11 @@ class LoginSettings(_Table, frozen=True, kw_only=True):
 
 
 def load_login_settings(path: Path, *, must_exist: bool = True) -> LoginSettings:
-    """Read and check the file. Raises InvalidLoginSettings, naming the file and the error."""
+    """Read and check the file, and load the secrets that it keeps in other files.
+
+    Without `must_exist`, a missing file gives empty settings. Raises InvalidLoginSettings, naming
+    the file and the error.
+    """
     try:
         text = path.read_bytes().decode("utf-8-sig")
     except FileNotFoundError:
@@ -122,6 +126,7 @@ def load_login_settings(path: Path, *, must_exist: bool = True) -> LoginSettings
 
 
 def _check(settings: LoginSettings) -> None:
+    """Raise InvalidArgument for an invalid server, sender, LDAP setup, issuer, scope or team."""
     if settings.mail:
         _check_server(settings.mail.server, "mail", ("smtp", "smtps", "smtp-plain"))
         if "@" not in settings.mail.sender:
@@ -140,6 +145,7 @@ def _check(settings: LoginSettings) -> None:
 
 
 def _check_server(url: str, table: str, schemes: tuple[str, ...]) -> None:
+    """Raise InvalidArgument unless `url` has one of the `schemes`, a host and no path."""
     parts = urlsplit(url)
     if parts.scheme not in schemes or not parts.hostname or parts.path.strip("/"):
         forms = ", ".join(f"{scheme}://HOST[:PORT]" for scheme in schemes)
@@ -147,6 +153,10 @@ def _check_server(url: str, table: str, schemes: tuple[str, ...]) -> None:
 
 
 def _check_ldap(ldap: LdapSettings) -> None:
+    """Raise InvalidArgument unless the server is valid and one of `base` and `template` is set.
+
+    The template, or else the filter, must contain `{name}`.
+    """
     _check_server(ldap.server, "ldap", ("ldap", "ldaps", "ldap-plain"))
     if bool(ldap.base) == bool(ldap.template):
         raise InvalidArgument("[ldap] specify a search base or a DN template")
@@ -158,13 +168,17 @@ def _check_ldap(ldap: LdapSettings) -> None:
 
 
 def split_server_url(url: str) -> tuple[str, str, int]:
-    """Return scheme, host and port of a server's checked URL."""
+    """Return scheme, host and port of a server's checked URL; the port defaults by scheme."""
     parts = urlsplit(url)
     return parts.scheme, parts.hostname or "", parts.port or DEFAULT_PORTS[parts.scheme]
 
 
 def _read_secrets(settings: LoginSettings, path: Path) -> LoginSettings:
-    """Load the secrets stored in files; relative paths start at the directory of `path`."""
+    """Load the secrets stored in files; relative paths start at the directory of `path`.
+
+    A file overrides the inline secret, and its surrounding newlines are removed. Raises
+    InvalidArgument if it is unreadable.
+    """
     changes = {}
     for table, name in (("mail", "password"), ("oidc", "client_secret"), ("ldap", "bind_password")):
         section = getattr(settings, table)

@@ -47,7 +47,11 @@ def list_linked(connection: Connection, provider: str) -> dict[str, str]:
 def find_changes(
     connection: Connection, rules: AdmissionRules, people_by_subject: Mapping[str, Person | None]
 ) -> list[AccountChange]:
-    """Find the accounts in `people_by_subject` that differ from the directory."""
+    """Find the accounts in `people_by_subject` that differ from the directory.
+
+    These are active accounts whose person is None or whose mapped teams differ, and suspended
+    accounts whose person has returned.
+    """
     mapped, members = read_mapped_teams(connection, rules.teams)
     rows = connection.execute(
         select(outside_logins, accounts.c.is_active)
@@ -135,7 +139,10 @@ def mark_due_warnings(connection: Connection, provider: str, days: int) -> list[
 def _list_unseen(
     connection: Connection, provider: str, days: int, *conditions: ColumnElement[bool]
 ) -> list[Account]:
-    """Return the active accounts that weren't seen for `days` and have no refresh token."""
+    """Return the active accounts that weren't seen for `days` and have no refresh token.
+
+    Excludes accounts with a local password and, for OpenID Connect, those that also use LDAP.
+    """
     link = outside_logins.c
     is_overdue = (link.seen_ns < time.time_ns() - days * DAY_NS) & link.refresh_token.is_(None)
     unseen = select(link.account_id).where(link.provider == provider, is_overdue, *conditions)
@@ -151,7 +158,11 @@ def _list_unseen(
 def suspend_until_seen(
     connection: Connection, provider: str, account: Account, reason: str
 ) -> None:
-    """Suspend an active account until `record_seen` is called for it."""
+    """Disable an active account until `record_seen` is called for it.
+
+    Revokes its sessions and writes `reason` to the audit log. Does nothing if it is already
+    disabled.
+    """
     if not account.is_active:
         return
     condition = (outside_logins.c.provider == provider) & (

@@ -25,7 +25,7 @@ class FilesystemDriver:
         self._blobs.mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def put(self, digest: str, staged: Path) -> None:
-        """Move the staged file into the store as the blob `digest`, durably."""
+        """Move the staged file into the store as the blob `digest`, durably, with its mtime now."""
         path = self._locate(digest)
         self._ensure_directory(path.parent)
         descriptor = os.open(staged, os.O_RDWR | os.O_CLOEXEC)
@@ -61,7 +61,7 @@ class FilesystemDriver:
 
     @contextmanager
     def open(self, digest: str, start: int, end: int) -> Iterator[BinaryIO]:
-        """Open the blob's file at the offset `start`; reading doesn't stop at `end`."""
+        """Open the blob's file at `start`; reading doesn't stop at `end`. Raises BlobMissing."""
         try:
             file = self._locate(digest).open("rb")
         except FileNotFoundError:

@@ -5,7 +5,8 @@
 
 An upload is staged in the hub's root, as with files, and is uploaded after its digest is verified.
 Large blobs use parallel multipart uploads. Objects are created atomically. Credentials are found
-where AWS's own tools find them (environment, ~/.aws, instance role).
+where AWS's own tools find them (environment, ~/.aws, instance role). Failed requests raise
+ObjectStoreFailed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -78,6 +79,7 @@ class S3Driver:
 
     @contextmanager
     def open(self, digest: str, start: int, end: int) -> Iterator[BinaryIO]:
+        """Stream the blob's bytes from `start` to `end` (exclusive). Raises BlobMissing."""
         with self._translate_errors(digest):
             response = self._client.get_object(
                 Bucket=self._bucket,
@@ -130,6 +132,7 @@ class S3Driver:
 
     @contextmanager
     def open_chunk(self, upload: str, start: int) -> Iterator[BinaryIO]:
+        """Stream the upload's chunk at `start`. Raises ObjectStoreFailed, also if it is missing."""
         with self._translate_errors():
             response = self._client.get_object(
                 Bucket=self._bucket, Key=self._make_chunk_key(upload, start)

@@ -28,7 +28,7 @@ class RegistryAuthorizer(Protocol):
     """Checks permissions, on the event loop and before the request body is read."""
 
     async def authenticate(self, request: web.Request) -> str | None:
-        """Return the name of the caller of `GET /v2/`, None if anonymous. Raises Challenged."""
+        """Return the name of the caller of `GET /v2/`, None if anonymous. Raises AuthChallenge."""
         ...
 
     async def require(
@@ -36,14 +36,14 @@ class RegistryAuthorizer(Protocol):
     ) -> str | None:
         """Authorize the action and return the caller's name, or None if anonymous.
 
-        Raises Challenged, Denied or NotFound if the action is not allowed.
+        Raises AuthChallenge, Denied or NotFound if the action is not allowed.
         """
         ...
 
     async def filter_listable(
         self, request: web.Request, repositories: Sequence[str]
     ) -> frozenset[str]:
-        """Return the repositories that the caller may see in the catalog. Raises Challenged."""
+        """Return the repositories that the caller may see in the catalog. Raises AuthChallenge."""
         ...
 
 

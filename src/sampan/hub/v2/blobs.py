@@ -120,7 +120,11 @@ class BlobService(Collaborator, kw_only=True):
                 del self._committing[upload.digest]
 
     async def _commit(self, upload: VerifiedUpload, staged: Path, check: TransactionCheck) -> None:
-        """Store the staged upload as a blob and link it; `check` can veto the link."""
+        """Claim the digest, store the staged file and link the blob; `check` can veto the link.
+
+        Waits once for a running sweep. Raises NameUnknown, or BlobBeingRemoved if the blob is still
+        or again being deleted.
+        """
         digest = upload.digest
         state = await self.database.write(_claim, upload)
         if state == DELETING:
@@ -139,7 +143,7 @@ class BlobService(Collaborator, kw_only=True):
             raise BlobBeingRemoved(digest)
 
     def _discard_unpublished(self, digest: str) -> None:
-        """Remove a blob that was claimed and never published, in the steps that gc takes."""
+        """Remove the blob's data and row under the sweep lock, if it is `arriving` and unlinked."""
         linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
         is_abandoned = (blobs.c.digest == digest) & (blobs.c.state == ARRIVING) & ~linked
         mark = update(blobs).where(is_abandoned).values(state=DELETING)
@@ -200,7 +204,7 @@ class BlobService(Collaborator, kw_only=True):
         await self.database.write(unlink_blob)
 
     def _store(self, digest: str, staged: Path, size: int, *, is_live: bool) -> None:
-        """Move the staged file into the storage, or delete it if the blob is there already."""
+        """Move the staged file into the storage; delete it if a live blob of this size exists."""
         if is_live and self.storage.find_size(digest) == size:
             staged.unlink(missing_ok=True)
         else:  # a repeated push also restores a known blob that is missing from storage
@@ -213,7 +217,10 @@ class BlobService(Collaborator, kw_only=True):
 
 
 def _claim(connection: Connection, upload: VerifiedUpload) -> str:
-    """Insert or touch the blob's row and return its state. Raises NameUnknown."""
+    """Insert the blob's row as `arriving`, or renew it unless `deleting`; return its state.
+
+    Raises NameUnknown.
+    """
     _check_repository_exists(connection, upload)
     digest = upload.digest
     size = upload.size
@@ -233,7 +240,10 @@ def _claim(connection: Connection, upload: VerifiedUpload) -> str:
 
 
 def _publish(connection: Connection, upload: VerifiedUpload) -> bool:
-    """Make the blob live and link it; return False if gc has begun to remove it."""
+    """Make the blob live, link it and delete the upload's row.
+
+    Raises NameUnknown. Returns False, and changes nothing, if gc has begun to remove the blob.
+    """
     _check_repository_exists(connection, upload)
     changed = connection.execute(
         update(blobs)

@@ -32,9 +32,9 @@ async def read_blob(call: RegistryCall) -> web.StreamResponse:
 
 
 async def delete_blob(call: RegistryCall) -> web.StreamResponse:
-    """Unlink a blob from the repository.
+    """Unlink a blob from the repository; respond with 202 and its digest.
 
-    Raises OperationUnsupported if a manifest references it.
+    Raises NameUnknown, BlobUnknown, or OperationUnsupported if a manifest references it.
     """
     await call.require("delete")
     digest = check_digest(call.target.item)
@@ -45,13 +45,16 @@ async def delete_blob(call: RegistryCall) -> web.StreamResponse:
 
 
 def _read_reference(call: RegistryCall) -> str:
-    """Return the validated tag or digest from the request's path."""
+    """Return the tag or digest from the request's path. Raises TagInvalid or DigestInvalid."""
     item = call.target.item
     return check_digest(item) if is_digest(item) else check_tag(item)
 
 
 async def read_manifest(call: RegistryCall) -> web.StreamResponse:
-    """Serve a manifest. GET counts as a pull; HEAD renews the lease. Raises ManifestUnknown."""
+    """Serve a manifest with its digest and ETag, or 304. Raises ManifestUnknown.
+
+    GET counts as a pull, even for a 304; HEAD renews the lease. The Accept header is ignored.
+    """
     await call.require("pull")
     reference = _read_reference(call)
     manifest = await call.parts.database.read(manifests.get, call.target.repository, reference)
@@ -71,7 +74,10 @@ async def read_manifest(call: RegistryCall) -> web.StreamResponse:
 
 
 async def _renew_lease(call: RegistryCall, manifest: StoredManifest) -> None:
-    """Renew a manifest's lease: a client that sent HEAD may skip pushing the manifest."""
+    """Renew a manifest's lease once a quarter of it has elapsed, unless it is released.
+
+    A client that sent HEAD may skip pushing the manifest.
+    """
     lease_ns = call.parts.lease_s * 1_000_000_000
     if (
         not manifest.is_released
@@ -83,6 +89,7 @@ async def _renew_lease(call: RegistryCall, manifest: StoredManifest) -> None:
 async def put_manifest(call: RegistryCall) -> web.StreamResponse:
     """Validate and store a manifest and update its tags, creating the repository if needed.
 
+    Responds with 201, Location and digest, plus OCI-Subject and, for a push by digest, OCI-Tag.
     Raises a RegistryFailure for invalid or missing content or a full disk, StorageQuotaExceeded if
     the quota is exceeded, and Denied if an immutable tag would change.
     """
@@ -115,7 +122,10 @@ async def put_manifest(call: RegistryCall) -> web.StreamResponse:
 
 
 def _read_tags(call: RegistryCall, reference: str) -> list[str]:
-    """Return the tags to set: `reference`, or the `tag` parameters if it is a digest."""
+    """Return the tags to set: `reference`, or the `tag` parameters if it is a digest.
+
+    Duplicates and tags beyond MAX_TAGS_PER_PUSH are silently dropped. Raises TagInvalid.
+    """
     if not is_digest(reference):
         return [reference]
     tags = [check_tag(tag) for tag in call.request.query.getall("tag", [])]
@@ -135,7 +145,11 @@ async def _read_body(request: web.Request) -> bytes:
 
 
 async def _read_platform(call: RegistryCall, metadata: ManifestMetadata) -> PlatformMetadata:
-    """Read the platform from the image's config; empty for artifacts and missing configs."""
+    """Read the platform from the image's config blob.
+
+    It is empty for an index or artifact, and if the config is missing, invalid or over
+    MAX_CONFIG_BYTES.
+    """
     digest = metadata.config
     if digest is None or metadata.config_media_type not in mediatypes.CONFIGS:
         return PlatformMetadata()
@@ -157,7 +171,8 @@ def _read_whole_blob(call: RegistryCall, digest: str, size: int) -> bytes:
 async def delete_manifest(call: RegistryCall) -> web.StreamResponse:
     """Delete a tag or, by digest, a manifest and all its tags.
 
-    If the namespace has a quota or disk space is low, the content is released immediately.
+    Responds with 202. If the namespace has a quota or disk space is low, the content is released
+    immediately. Raises NameUnknown, ManifestUnknown, or Denied for an immutable tag.
     """
     await call.require("delete")
     reference = _read_reference(call)
@@ -175,7 +190,11 @@ async def delete_manifest(call: RegistryCall) -> web.StreamResponse:
 
 
 async def list_referrers(call: RegistryCall) -> web.StreamResponse:
-    """Return one page of the manifests whose subject is the digest, as an OCI index."""
+    """Return one page of the manifests whose subject is the digest, as an OCI index.
+
+    `?artifactType=` filters and sets OCI-Filters-Applied. `?last=` continues a listing, and a Link
+    header names the next page.
+    """
     await call.require("pull")
     digest = check_digest(call.target.item)
     artifact_type = call.query("artifactType")

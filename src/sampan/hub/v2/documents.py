@@ -65,7 +65,11 @@ class PlatformMetadata(msgspec.Struct, frozen=True):
 
 
 def parse_manifest(payload: bytes, content_type: str) -> ManifestMetadata:
-    """Check a pushed manifest and return its metadata. Raises ManifestInvalid."""
+    """Check a pushed manifest and return its metadata.
+
+    Foreign layers are not listed in `blobs`, but count in `image_size`. The artifact type defaults
+    to the config's media type. Raises ManifestInvalid, also above MAX_REFERENCES.
+    """
     try:
         document = msgspec.json.decode(payload, type=_Document)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -93,7 +97,11 @@ def parse_manifest(payload: bytes, content_type: str) -> ManifestMetadata:
 
 
 def _check_media_type(document: _Document, content_type: str) -> str:
-    """Return the manifest's media type; raise ManifestInvalid if it doesn't fit the content."""
+    """Return the manifest's media type: the Content-Type, or else the document's `mediaType`.
+
+    Raises ManifestInvalid for schema 1, conflicting or unknown types, content that doesn't fit the
+    type, or an image without a config.
+    """
     header_type = content_type.partition(";")[0].strip().lower()
     document_type = document.mediaType
     media_type = header_type or document_type or ""
@@ -116,7 +124,7 @@ def _check_media_type(document: _Document, content_type: str) -> str:
 
 
 def read_platform(config: bytes) -> PlatformMetadata:
-    """Return the platform in an image config; empty if the bytes aren't one."""
+    """Return the platform in an image config, cut to 64 characters a field; empty if invalid."""
     try:
         platform = msgspec.json.decode(config, type=PlatformMetadata)
     except (msgspec.DecodeError, RecursionError):

@@ -184,7 +184,11 @@ _ERROR_CODES: tuple[tuple[type[SampanError], int, str], ...] = (
 
 
 def make_error_response(error: SampanError) -> web.Response:
-    """Build the distribution API's JSON response for an error."""
+    """Build the distribution API's JSON response for an error, with the API version header.
+
+    Adds the error's own headers, WWW-Authenticate for a challenge, and Retry-After when throttled.
+    ManifestBlobUnknown gives one entry per digest.
+    """
     status, code = _get_status(error)
     headers = dict(API_VERSION_HEADERS)
     details: list[Any] = [getattr(error, "detail", None) or None]  # quota errors have it too
@@ -207,7 +211,7 @@ def make_error_response(error: SampanError) -> web.Response:
 
 
 def _get_status(error: SampanError) -> tuple[int, str]:
-    """Return the HTTP status and the distribution specification's code for the error."""
+    """Return the error's HTTP status and distribution code; (500, "UNKNOWN") by default."""
     if isinstance(error, RegistryFailure):
         return error.status, error.code
     for kind, status, code in _ERROR_CODES:
@@ -217,7 +221,11 @@ def _get_status(error: SampanError) -> tuple[int, str]:
 
 
 def convert_error(error: Exception, *, operation: str) -> SampanError:
-    """Convert any exception into a SampanError; log unforeseen ones with their traceback."""
+    """Convert any exception into a SampanError, which is itself returned unchanged.
+
+    An OSError is logged and becomes SystemFailed. Anything else is logged with its traceback and
+    becomes "internal error".
+    """
     if isinstance(error, SampanError):
         return error
     if isinstance(error, OSError):

@@ -105,7 +105,11 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         self._stopping.set()
 
     def collect(self) -> GarbageCounts:
-        """Finish interrupted deletions, then delete expired uploads and unreferenced content."""
+        """Finish interrupted deletions, then delete expired uploads and unreferenced content.
+
+        Also deletes empty pending repositories and logs stored blobs that have no row. Logs and
+        returns the counts.
+        """
         counts = GarbageCounts()
         self._finish_removals()
         counts.uploads = self._expire_uploads()
@@ -185,7 +189,10 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         return self.clock_ns() - age_s * NANOS
 
     def _match_expired_manifests(self) -> ColumnElement[bool]:
-        """Return the SQL condition for unreferenced manifests that are old enough to delete."""
+        """Return the SQL condition for unreferenced manifests that are old enough to delete.
+
+        That is after the lease if released, and otherwise after `untagged_age_s`, unless it is 0.
+        """
         old = manifests.c.is_released & (
             manifests.c.touched_ns < self._compute_cutoff(self.lease_s)
         )
@@ -201,6 +208,7 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         return total
 
     def _list_old_staged(self) -> Iterator[Path]:
+        """Yield the staged files that were not modified for `upload_age_s`."""
         cutoff_ns = self._compute_cutoff(self.upload_age_s)
         for path in self.staging.iterdir():
             try:
@@ -210,7 +218,10 @@ class HubGarbageCollector(Collaborator, kw_only=True):
                 continue  # it became a blob meanwhile
 
     def _expire_uploads(self) -> int:
-        """Remove uploads whose last byte, or else start, is too old; return their number."""
+        """Remove uploads whose last byte, or else start, is too old, and other old staged files.
+
+        Returns the number of both.
+        """
         cutoff_ns = self._compute_cutoff(self.upload_age_s)
         old = select(uploads.c.id).where(uploads.c.started_ns < cutoff_ns)
         upload_ids = self.database.read_now(lambda connection: connection.scalars(old).all())
@@ -233,7 +244,7 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         return count
 
     def _log_untracked_blobs(self, cutoff_ns: int) -> None:
-        """Log the number and size of the stored blobs that have no row."""
+        """Log the number and size of stored blobs older than the cutoff without a row, if any."""
         sizes: list[int] = []
         old = (blob for blob in self.storage.list() if blob.modified_ns < cutoff_ns)
         while not self._stopping.is_set() and (batch := list(islice(old, BATCH_SIZE))):
@@ -244,7 +255,10 @@ class HubGarbageCollector(Collaborator, kw_only=True):
             log.info(fields(event, blobs=len(sizes), size_bytes=sum(sizes)))
 
     def _sweep_blobs(self, garbage: ColumnElement[bool]) -> tuple[int, int]:
-        """Remove the blobs that match `garbage`, in batches; return their number and bytes."""
+        """Remove the blobs that match `garbage` or are already marked; return count and bytes.
+
+        Takes the sweep lock for each batch, and ends early after `stop`.
+        """
         count = size_bytes = 0
         while True:
             with self.sweep.hold():

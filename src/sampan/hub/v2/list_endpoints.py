@@ -28,6 +28,10 @@ async def serve_base(call: RegistryCall) -> web.StreamResponse:
 
 
 async def list_tags(call: RegistryCall) -> web.StreamResponse:
+    """Check the pull right and return `{"name", "tags"}`, sorted; all tags unless `n` is given.
+
+    Raises NameUnknown or PageNumberInvalid.
+    """
     await call.require("pull")
     limit = _read_page_size(call)
     tags = await call.parts.database.read(
@@ -41,6 +45,10 @@ async def list_tags(call: RegistryCall) -> web.StreamResponse:
 
 
 async def list_catalog(call: RegistryCall) -> web.StreamResponse:
+    """Return a sorted page of the repositories that the caller may see, as `{"repositories"}`.
+
+    `n` defaults to 100 and is capped at 1000.
+    """
     requested = _read_page_size(call)
     limit = min(
         DEFAULT_CATALOG_PAGE_SIZE if requested is None else requested, MAX_CATALOG_PAGE_SIZE
@@ -81,7 +89,10 @@ def _read_page_size(call: RegistryCall) -> int | None:
 def _paginate(
     path: str, names: Sequence[str], limit: int | None
 ) -> tuple[Sequence[str], dict[str, str]]:
-    """Cut a page from `names`, which has one more item if more remain; return it with its Link."""
+    """Cut a page from `names`, which has one more item if more remain; return it with its headers.
+
+    The headers have a Link only if more names remain and the page is not empty.
+    """
     if limit is None or len(names) <= limit:
         return names, {}
     page = names[:limit]
@@ -92,6 +103,7 @@ def _paginate(
 
 
 def _make_json_response(body: object, headers: dict[str, str]) -> web.Response:
+    """Build a 200 JSON response with the API version header and `headers`."""
     return web.Response(
         body=msgspec.json.encode(body),
         content_type="application/json",

@@ -86,7 +86,8 @@ def put(
 ) -> bool:
     """Store a manifest and move the tags `names` to it; return whether it adds to the used storage.
 
-    Raises ManifestBlobUnknown, naming each missing part, and Denied.
+    Also sets the repository's update time and makes a pending repository visible. Raises
+    ManifestBlobUnknown, naming each missing part, or Denied if an immutable tag would change.
     """
     metadata = pushed.facts
     missing = [blob for blob in metadata.blobs if not touch_link(connection, repository_id, blob)]
@@ -149,7 +150,8 @@ def _move_tag(
 ) -> None:
     """Point the tag at the pushed manifest, and record an audit entry and a push event.
 
-    Raises Denied if an immutable tag would change.
+    Does so even if the digest is unchanged. Renews the lease of the tag's previous manifest. Raises
+    Denied if an immutable tag would change.
     """
     check_tag_movable(connection, repository_id, name, pushed.digest)
     _touch_tagged(connection, repository_id, name)
@@ -187,7 +189,8 @@ def remove(
     """Delete a tag or, by digest, a manifest and all its tags, and write an audit entry.
 
     With `release_now`, the freed content stops counting toward the quota and is collected when its
-    lease expires. Raises NameUnknown, ManifestUnknown, or Denied for an immutable tag.
+    lease expires. Raises NameUnknown, ManifestUnknown, or Denied for an immutable tag, including
+    the tag of an index that contains the manifest.
     """
     repository_id = get_id(connection, repository)
     if not is_digest(reference):
@@ -221,7 +224,8 @@ def match_tags_of_image(repository_id: int, digest: str) -> ColumnElement[bool]:
 def remove_tag(connection: Connection, repository_id: int, name: str, *, release_now: bool) -> bool:
     """Delete a tag and write an audit entry; return False if there is no such tag.
 
-    The manifest is left to garbage collection. Tag immutability is not checked.
+    The manifest's age is reset and it is left to garbage collection; `release_now` releases it if
+    nothing else refers to it. Tag immutability is not checked.
     """
     digest = _touch_tagged(connection, repository_id, name)
     connection.execute(delete(tags).filter_by(repository_id=repository_id, name=name))
@@ -260,7 +264,9 @@ def list_referrers(
 ) -> tuple[list[Referrer], bool]:
     """Return one page of referrers after the digest `after`, and whether more follow.
 
-    A missing repository has none: the specification forbids a 404.
+    Referrers are sorted by digest and filtered by `artifact_type`, if given. A page is limited by
+    MAX_REFERRERS and MAX_REFERRERS_BYTES. A missing repository has none: the specification forbids
+    a 404.
     """
     in_repository = manifests.c.repository_id == find_id(connection, repository)
     condition = (

@@ -68,7 +68,7 @@ def canonicalize(name: str) -> str:
 
 
 def split_repository(repository: str) -> tuple[str, str]:
-    """Split a repository's name into its namespace and the rest."""
+    """Split a repository's name at its first slash; a name without one is in `library`."""
     namespace, _, name = canonicalize(repository).partition("/")
     return namespace, name
 
@@ -132,7 +132,7 @@ def parse_path(path: str) -> RequestTarget:
 
 
 def _split_path(rest: str, path: str) -> tuple[RegistryResource, str, str]:
-    """Split the path's `rest` after /v2/ into resource, repository name and item."""
+    """Split the path's `rest` after /v2/ into resource, name and item. Raises PageUnknown."""
     for suffix in ("/blobs/uploads/", "/blobs/uploads"):
         if rest.endswith(suffix):
             return RegistryResource.UPLOADS, rest.removesuffix(suffix), ""

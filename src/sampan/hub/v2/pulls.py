@@ -36,6 +36,7 @@ SCHEMA_PART = SchemaPart("pulls", (pull_days,))
 
 
 def get_today() -> int:
+    """Return today's date in UTC as an ordinal."""
     return datetime.now(UTC).toordinal()
 
 
@@ -49,7 +50,7 @@ class PullCounts:
         self._last_pulled_ns: dict[tuple[int, str], int] = {}  # by repository ID and tag or digest
 
     def count(self, repository_id: int, reference: str) -> None:
-        """Count a pull of a tag or digest."""
+        """Buffer a pull of a tag or digest, with its time and the request's actor, for `flush`."""
         self._pulls[repository_id] += 1
         self._last_pulled_ns[repository_id, reference] = time.time_ns()
         actor = get_actor()
@@ -57,7 +58,11 @@ class PullCounts:
         self._pulls_by_actor[key] = self._pulls_by_actor.get(key, 0) + 1
 
     async def flush(self) -> None:
-        """Write the gathered counts and times, and audit pulls of private repositories."""
+        """Write the gathered counts and times, and audit pulls of private repositories.
+
+        A pull by digest sets the pull time of every tag that leads to the image. If the write
+        fails, the gathered data is lost.
+        """
         if not self._pulls:
             return
         pulls, self._pulls = self._pulls, Counter()
@@ -105,7 +110,7 @@ def _add_to_today(connection: Connection, repository_id: int, count: int) -> Non
 def _audit_private_pulls(
     connection: Connection, pulls_by_actor: Mapping[tuple[int, str, str, str, str], int]
 ) -> None:
-    """Write the counted pulls of private repositories to the audit log."""
+    """Write one audit entry per private repository, reference and actor, with the pull count."""
     ids = {key[0] for key in pulls_by_actor}
     private = select(repositories.c.id).where(repositories.c.id.in_(ids), repositories.c.is_private)
     private_ids = set(connection.scalars(private))

@@ -49,7 +49,7 @@ class QuotaUsage(Struct):
     broken_off: set[str] = field(default_factory=set)
 
     def check(self, size_bytes: int) -> None:
-        """Raise StorageQuotaExceeded unless `size_bytes` bytes fit."""
+        """Raise StorageQuotaExceeded unless `size_bytes` fit on top of used and staged bytes."""
         total = self.used + sum(self.staged.values())
         if total + size_bytes > self.quota:
             raise StorageQuotaExceeded(self.name, total, self.quota)
@@ -63,7 +63,10 @@ class QuotaUsage(Struct):
         self.staged[upload] = self.staged.get(upload, 0) + size
 
     def evict_abandoned(self) -> list[str]:
-        """Stop counting abandoned uploads and return their ids; the caller removes them."""
+        """Stop counting abandoned uploads and return their ids; the caller removes them.
+
+        An upload that is active again is spared and no longer marked as abandoned.
+        """
         abandoned = [upload_id for upload_id in self.broken_off if upload_id not in self.active]
         self.broken_off.clear()
         for upload_id in abandoned:
@@ -109,7 +112,10 @@ class QuotaTracker(Collaborator, kw_only=True):
     def _read_usage(
         self, connection: Connection, repository: str
     ) -> tuple[str, tuple[int, int, dict[str, StagedUpload]] | None]:
-        """Return the namespace, its quota and use, and its uploads; None without a quota."""
+        """Return (namespace, (quota, used bytes, staged uploads by ID)), or (namespace, None).
+
+        The second form means that there is no quota.
+        """
         name = resolve_namespace(connection, repository)
         quota = find_quota(connection, name, self.defaults)
         if quota is None:
@@ -145,8 +151,9 @@ class QuotaTracker(Collaborator, kw_only=True):
         await self.database.write(release_blobs)
 
     def make_check(self, repository: str) -> Callable[[Connection], None]:
-        """Return a check for the end of a transaction that adds content; it raises
-        StorageQuotaExceeded.
+        """Return a check that raises StorageQuotaExceeded if the namespace is over its quota.
+
+        Call it at the end of a transaction that adds content.
         """
         return lambda connection: check_storage_quota(
             connection, resolve_namespace(connection, repository), self.defaults

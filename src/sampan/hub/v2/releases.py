@@ -86,7 +86,7 @@ def match_counted_link() -> ColumnElement[bool]:
 
 
 def _mark_released(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
-    """Mark the manifests and their blob links as released from the quota."""
+    """Mark the manifests and their blob links as released, and restart their leases."""
     values = {"is_released": True, "touched_ns": time.time_ns()}
     connection.execute(
         update(manifests)

@@ -1,8 +1,8 @@
 """SQL on repositories and on which blobs they may read.
 
-The functions take the Connection of a transaction that the caller runs (`Database.read`, `write`).
-Renewing `touched_ns` comes first wherever a blob is relied on: it locks the row against gc, which
-rechecks that time before it deletes the row (see gc.py).
+The functions take the Connection of a transaction that the caller runs (`HubDatabase.read`,
+`write`). Renewing `touched_ns` comes first wherever a blob is relied on: it locks the row against
+gc, which rechecks that time before it deletes the row (see gc.py).
 """
 
 import time
@@ -76,7 +76,10 @@ def find_renamed(connection: Connection, namespace: str, name: str) -> int | Non
 
 
 def resolve_namespace(connection: Connection, repository: str) -> str:
-    """Return the namespace that a repository is in, even if it is requested by a previous name."""
+    """Return the namespace that a repository is in, even if it is requested by a previous name.
+
+    For a missing repository, returns the namespace in its name.
+    """
     query = select(namespaces.c.name).join(repositories)
     result = connection.execute(query.where(repositories.c.id == find_id(connection, repository)))
     return result.scalar_one_or_none() or split_repository(repository)[0]
@@ -100,6 +103,7 @@ def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
     """Return the repository's id, creating it and its namespace if they are missing.
 
     A new one is pending: its first manifest makes it visible (manifests.put), else gc removes it.
+    `is_private` applies only to a new one. An existing pending repository gets a new update time.
     """
     repository_id = find_id(connection, repository)
     if repository_id is not None:
@@ -148,20 +152,23 @@ def find_link(connection: Connection, repository: str, digest: str) -> BlobLink 
 
 
 def touch_link(connection: Connection, repository_id: int, digest: str) -> bool:
-    """Renew the lease of a blob in this repository; return False if it isn't linked."""
+    """Renew the blob's lease in this repository and clear `is_released`; False if not linked."""
     statement = update(repository_blobs).filter_by(repository_id=repository_id, digest=digest)
     renewed = statement.values(touched_ns=time.time_ns(), is_released=False)
     return connection.execute(renewed).rowcount > 0
 
 
 def touch_blob(connection: Connection, digest: str) -> bool:
-    """Renew a blob's lease; return False if it is missing or being removed."""
+    """Renew a blob's lease; return False unless it exists and is live."""
     renewed = update(blobs).filter_by(digest=digest, state=LIVE).values(touched_ns=time.time_ns())
     return connection.execute(renewed).rowcount > 0
 
 
 def link(connection: Connection, repository_id: int, digest: str) -> None:
-    """Let the repository read a blob whose row the transaction has touched."""
+    """Let the repository read a blob whose row the transaction has touched.
+
+    An existing link is renewed and no longer released.
+    """
     now = time.time_ns()
     connection.execute(
         get_dialect_insert(connection)(repository_blobs)

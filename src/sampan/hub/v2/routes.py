@@ -63,7 +63,8 @@ def add_registry_routes(router: web.UrlDispatcher, services: RegistryServices) -
 async def handle(services: RegistryServices, request: web.Request) -> web.StreamResponse:
     """Dispatch a registry request and convert errors to distribution API responses.
 
-    If a push fails with an I/O, quota or disk space error, also calls
+    An unsupported method gets 405. ENOSPC and EDQUOT are reported as DiskFull and mark disk space
+    as low. If a push fails with an I/O, quota or disk space error, also calls
     `QuotaTracker.release_failed_push`.
     """
     try:

@@ -29,7 +29,11 @@ _MAX_DIGITS = 19
 
 
 def parse_range(header: str, size: int) -> tuple[int, int] | None:
-    """Return start and end (exclusive) of a Range header; None for all. Raises RangeInvalid."""
+    """Return start and end (exclusive) of a single byte range, clamped to `size`.
+
+    Returns None, meaning the whole blob, for a malformed, reversed or multiple range. Raises
+    RangeInvalid if the range is unsatisfiable.
+    """
     match = _RANGE_PATTERN.fullmatch(header.strip())
     if match is None or not any(match.groups()):
         return None
@@ -50,13 +54,14 @@ def parse_range(header: str, size: int) -> tuple[int, int] | None:
 
 
 def is_not_modified(request: web.Request, digest: str) -> bool:
-    """Return whether If-None-Match says that the client has this content already."""
+    """Return whether If-None-Match has "*" or the digest's ETag, weak or strong."""
     header = request.headers.get("If-None-Match", "")
     etags = {tag.strip().removeprefix("W/") for tag in header.split(",")}
     return bool(etags & {"*", f'"{digest}"'})
 
 
 def make_not_modified_response(digest: str) -> web.Response:
+    """Build a 304 response with the API version, ETag and Docker-Content-Digest headers."""
     return web.Response(
         status=304,
         headers={**API_VERSION_HEADERS, "ETag": f'"{digest}"', "Docker-Content-Digest": digest},
@@ -64,7 +69,10 @@ def make_not_modified_response(digest: str) -> web.Response:
 
 
 def _make_redirect(digest: str, url: str) -> web.Response:
-    """Redirect to a presigned URL. The URL expires, so the response must not be cached."""
+    """Build a 307 to a presigned URL, with the API version and digest headers.
+
+    The URL expires, so the response must not be cached.
+    """
     headers = {"Location": url, "Docker-Content-Digest": digest, "Cache-Control": "no-store"}
     return web.Response(status=307, headers={**API_VERSION_HEADERS, **headers})
 
@@ -128,7 +136,10 @@ class BlobSender(Collaborator):
         return response
 
     def _read_range(self, request: web.Request, digest: str, size: int) -> tuple[int, int] | None:
-        """Return the start and exclusive end of the requested range, or None for the whole."""
+        """Return the start and exclusive end of the requested range, or None for the whole.
+
+        The range is ignored for HEAD and if If-Range does not match. Raises RangeInvalid.
+        """
         header = request.headers.get("Range")
         condition = request.headers.get("If-Range", f'"{digest}"')
         if header is None or request.method == "HEAD" or condition != f'"{digest}"':
@@ -146,6 +157,7 @@ async def send_chunks(
     """Copy `size` bytes to the client and return their number: fewer if `source` ends early.
 
     Each chunk is sized to the socket's free buffer space, so a slow client uses little memory.
+    Raises ConnectionResetError if the client is gone.
     """
     _get_transport(request).set_write_buffer_limits(MIN_CHUNK_BYTES)
     sent = 0

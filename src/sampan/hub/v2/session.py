@@ -58,7 +58,8 @@ class BlobUpload:
         """Append a chunk to the staged file and update the hash.
 
         Raises UploadInvalid if another request has taken over, UploadUnknown if the upload was
-        removed, and OSError if the write fails or would use the disk reserve.
+        removed, and OSError if the write fails or would use the disk reserve. A partial write is
+        undone.
         """
         with self._lock:
             self._check_owner(owner)
@@ -90,7 +91,10 @@ class BlobUpload:
         return self._owner is owner
 
     def truncate(self, owner: object, size: int) -> None:
-        """Truncate the upload to `size` bytes. Raises UploadInvalid, UploadUnknown."""
+        """Truncate the upload to `size` bytes, if it is longer.
+
+        Raises UploadInvalid, UploadUnknown.
+        """
         with self._lock:
             self._check_owner(owner)
             if size < self.size:
@@ -107,9 +111,10 @@ class BlobUpload:
     def verify(self, owner: object, digest: str) -> None:
         """Close the file, verify the digest and reject further writes until `reopen`.
 
-        Raises DigestInvalid on a mismatch, and UploadInvalid if another request has taken over.
-        Raises UploadUnknown if the upload was removed, or if an earlier commit moved the file into
-        storage but failed to record the blob.
+        Releases ownership even on a mismatch, and creates the file of an empty upload. Raises
+        DigestInvalid on a mismatch, and UploadInvalid if another request has taken over. Raises
+        UploadUnknown if the upload was removed, or if an earlier commit moved the file into storage
+        but failed to record the blob.
         """
         with self._lock:
             self._check_owner(owner)

@@ -34,7 +34,10 @@ class UploadChunkStore(Protocol):
 
 
 def publish_chunk(session: BlobUpload, owner: object, store: UploadChunkStore) -> None:
-    """Store the bytes that the request `owner` appended, for other hubs. Blocks."""
+    """Store the session's unshared bytes for other hubs, and advance `shared_bytes`.
+
+    Blocks. Does nothing for a monolithic upload, or if `owner` is no longer the writer.
+    """
     size = session.size
     if session.is_resumable and session.is_owned_by(owner) and size > session.shared_bytes:
         store.put_chunk(session.id, session.shared_bytes, session.path)
@@ -42,7 +45,10 @@ def publish_chunk(session: BlobUpload, owner: object, store: UploadChunkStore) -
 
 
 def fetch_chunks(session: BlobUpload, store: UploadChunkStore) -> None:
-    """Fetch the bytes that other hubs received, unless a request here is appending. Blocks."""
+    """Fetch the bytes that other hubs received, unless a request here is appending.
+
+    Blocks. If the store has other data, local bytes that were not shared are discarded first.
+    """
     if not session.is_idle:
         return
     contiguous = list_contiguous(store.list_chunks(session.id))

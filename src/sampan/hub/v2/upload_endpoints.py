@@ -39,7 +39,11 @@ _CONTENT_RANGE = re.compile(r"(?:bytes )?(\d{1,18})-(\d{1,18})(?:/.*)?", re.ASCI
 
 
 async def start(call: RegistryCall) -> web.StreamResponse:
-    """Start an upload session, or perform a blob mount or monolithic upload if requested."""
+    """Start an upload session, or perform a blob mount or monolithic upload if requested.
+
+    Creates the repository if it is missing. Raises DigestInvalid for an unsupported
+    `digest-algorithm`, and StorageQuotaExceeded if no quota is left.
+    """
     await call.require("push")
     if algorithm := call.query("digest-algorithm"):
         make_hasher(algorithm)
@@ -54,7 +58,11 @@ async def start(call: RegistryCall) -> web.StreamResponse:
 
 
 async def _mount(call: RegistryCall) -> web.Response | None:
-    """Mount a blob from another repository; return None, for any reason, if it must be uploaded."""
+    """Mount a blob from the repository `from` (default: this one), and respond with 201.
+
+    Returns None, so that the client uploads it, if the source is invalid, not readable or does not
+    have the blob. Raises DigestInvalid or StorageQuotaExceeded.
+    """
     digest = check_digest(call.query("mount"))
     try:
         source = canonicalize(check_name(call.query("from") or call.target.name))
@@ -68,7 +76,7 @@ async def _mount(call: RegistryCall) -> web.Response | None:
 
 
 async def _upload_monolithic(call: RegistryCall, digest: str) -> web.Response:
-    """Store a blob that comes in one request."""
+    """Store a blob that comes in one request and respond with 201; delete its file on failure."""
     services = call.parts
     session = await services.uploads.start_monolithic(call.ensure_repository)
     try:
@@ -80,7 +88,11 @@ async def _upload_monolithic(call: RegistryCall, digest: str) -> web.Response:
 
 
 async def append(call: RegistryCall) -> web.StreamResponse:
-    """Append the request's body to a blob upload."""
+    """Append the request's body to a blob upload; respond with 202 and the received range.
+
+    Exceeding the quota also deletes the upload. Raises UploadUnknown, or an error for a bad
+    Content-Range.
+    """
     await call.require("push")
     session = await _get_session(call)
     uploads = call.parts.uploads
@@ -109,7 +121,11 @@ async def cancel(call: RegistryCall) -> web.StreamResponse:
 
 
 async def finish(call: RegistryCall) -> web.StreamResponse:
-    """Complete a blob upload, verifying it against the query's digest."""
+    """Append the body, verify the query's digest, and commit the blob; respond with 201.
+
+    Raises DigestInvalid for a missing or wrong digest. A mismatch, an exceeded quota or a removed
+    repository also deletes the upload.
+    """
     await call.require("push")
     session = await _get_session(call)
     digest = call.query("digest")
@@ -167,7 +183,11 @@ async def _claim_quota(call: RegistryCall, claim: Callable[[], None], usage: Quo
 
 @asynccontextmanager
 async def _reserve_quota(call: RegistryCall, session: BlobUpload) -> AsyncIterator[_QuotaCounter]:
-    """Count the request's bytes against the quota; reject it up front if its length can't fit."""
+    """Count the request's bytes against the quota; reject it up front if its length can't fit.
+
+    Marks the upload as active meanwhile. A fatal error stops counting it, and a disconnect marks it
+    as evictable.
+    """
     usage = await call.parts.quotas.refresh_usage(call.target.repository)
     counter = _QuotaCounter(call, usage, session)
     if usage is None:
@@ -188,7 +208,10 @@ async def _reserve_quota(call: RegistryCall, session: BlobUpload) -> AsyncIterat
 
 
 async def _finish(call: RegistryCall, session: BlobUpload, digest: str) -> None:
-    """Append the request's body, verify the digest, and commit the blob."""
+    """Append the request's body, verify the digest, and commit the blob within the quota.
+
+    If the commit fails, the session is reopened so that the client can retry.
+    """
     uploads = call.parts.uploads
     async with _reserve_quota(call, session) as counter:
         owner = session.acquire()
@@ -217,6 +240,7 @@ async def _finish(call: RegistryCall, session: BlobUpload, digest: str) -> None:
 
 
 async def _get_session(call: RegistryCall) -> BlobUpload:
+    """Return the upload in the request's path. Raises UploadUnknown."""
     return await call.parts.uploads.get(call.target.repository, call.target.item)
 
 
@@ -242,7 +266,10 @@ def _check_content_range(call: RegistryCall, session: BlobUpload) -> None:
 
 
 def _make_progress_headers(call: RegistryCall, session: BlobUpload) -> dict[str, str]:
-    """Return the response headers with the upload's location, id and received range."""
+    """Return the API version header with the upload's location, id and received range.
+
+    The range is inclusive, and "0-0" for an empty upload.
+    """
     return {
         **API_VERSION_HEADERS,
         "Location": call.path("blobs", "uploads", session.id),
@@ -252,5 +279,6 @@ def _make_progress_headers(call: RegistryCall, session: BlobUpload) -> dict[str,
 
 
 def _make_created_response(call: RegistryCall, digest: str) -> web.Response:
+    """Build a 201 response with the blob's Location, its digest and the API version header."""
     headers = {"Location": call.path("blobs", digest), "Docker-Content-Digest": digest}
     return web.Response(status=201, headers=API_VERSION_HEADERS | headers)

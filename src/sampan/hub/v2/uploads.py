@@ -119,7 +119,7 @@ class BlobUploads(Collaborator, kw_only=True):
             await self.workers.run(session.release, owner)
 
     async def cancel(self, session: BlobUpload) -> None:
-        """Delete an upload with its bytes."""
+        """Delete an upload's row, session, staged file and shared chunks."""
 
         statement = delete(uploads).filter_by(id=session.id)
         await self.database.write(lambda connection: connection.execute(statement))
@@ -133,7 +133,7 @@ class BlobUploads(Collaborator, kw_only=True):
         await self.remove_data(upload_ids)
 
     async def remove_data(self, upload_ids: Sequence[str]) -> None:
-        """Remove the bytes of uploads whose rows are deleted already."""
+        """Remove the sessions, files and shared chunks of uploads whose rows are already gone."""
         for upload_id in upload_ids:
             session = self._sessions.get(upload_id)
             session = session or BlobUpload(upload_id, 0, self.staging / upload_id)
@@ -141,8 +141,9 @@ class BlobUploads(Collaborator, kw_only=True):
             await self.workers.run(session.remove)
 
     async def end(self, upload_id: str) -> None:
-        """Forget a finished or deleted upload's session, and remove its shared chunks; logs
-        failures.
+        """Forget an upload's session and remove its shared chunks, but not its row or file.
+
+        An unavailable chunk store is only logged.
         """
         self._sessions.pop(upload_id, None)
         if self.chunk_store is not None:

@@ -84,7 +84,7 @@ def _list_failed_webhooks(connection: Connection) -> Iterator[AutomationFailure]
 
 
 def _list_failed_builds(connection: Connection) -> Iterator[AutomationFailure]:
-    """Yield the tags whose last finished build failed."""
+    """Yield the tags whose last finished, uncancelled build of the past 30 days failed."""
     last = (
         select(func.max(builds.c.id))
         .where(builds.c.state.in_((BuildStatus.SUCCESS, *_FAILED_STATES)))
@@ -103,6 +103,7 @@ def _list_failed_builds(connection: Connection) -> Iterator[AutomationFailure]:
 
 
 def _list_failed_polls(connection: Connection) -> Iterator[AutomationFailure]:
+    """Yield the sources with polling enabled whose last poll failed."""
     rows = connection.execute(
         select(_PATH, build_sources.c.poll_error, build_sources.c.polled_ns)
         .join_from(build_sources, repositories)

@@ -28,7 +28,10 @@ _TABS = {
 def make_repository_renderer(
     request: WebRequest, connection: Connection, visible: VisibleRepository, tab: str
 ) -> partial[Page]:
-    """Return `request.render` bound for a repository page; `tab` is the tab's path suffix."""
+    """Return `request.render` bound for a repository page; `tab` is the tab's path suffix.
+
+    Binds the repository, the tabs that the caller may see, the caller's star and their rights.
+    """
     return partial(
         request.render,
         repository=visible.repository,
@@ -60,7 +63,10 @@ def make_organisation_renderer(
 def make_owner_renderer(
     request: WebRequest, connection: Connection, name: str, tab: str
 ) -> partial[Page]:
-    """Return `request.render` bound for an owner's page of an account or organisation."""
+    """Return `request.render` bound for an owner's page of an account or organisation.
+
+    Does not check ownership. Raises UserNotFound.
+    """
     organisation = organisations.find(connection, name)
     owner = organisation or users.get(connection, name)
     return partial(

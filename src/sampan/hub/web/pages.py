@@ -125,19 +125,19 @@ class PageRenderer:
 
 
 def make_repository_path(repository: HubRepository | str, tail: str = "") -> str:
-    """Return the path of a repository's page, followed by `tail` (like "/tags")."""
+    """Return `/r/NAMESPACE/NAME` followed by `tail` (like "/tags"); "/" in NAME becomes "~"."""
     path = repository if isinstance(repository, str) else repository.path
     namespace, _, name = path.partition("/")
     return f"/r/{quote(namespace)}/{quote(name.replace('/', '~'), safe='~')}{tail}"
 
 
 def choose_hue(name: str) -> int:
-    """Return the number of the style sheet's colour for an account or organisation."""
+    """Return the style sheet's colour number, 0 to 5, from a stable hash of the name."""
     return zlib.crc32(name.encode()) % 6
 
 
 def change_query(query: Mapping[str, str], **changes: object) -> str:
-    """Return the query string with some parameters changed; empty ones are left out."""
+    """Return "?" and the query string with `changes` applied, without `note` and empty values."""
     merged = {**query, **{name: str(value) for name, value in changes.items()}}
     merged.pop("note", None)
     return "?" + urlencode({name: value for name, value in merged.items() if value})
@@ -161,11 +161,12 @@ def count_text(count: int) -> str:
 
 
 def shorten_digest(digest: str) -> str:
+    """Return the first 12 hexadecimal digits, without the algorithm."""
     return digest.partition(":")[2][:12]
 
 
 def format_age(time_ns: int | None) -> str:
-    """Format a Unix time like "3 days ago", or None as "never"."""
+    """Format a Unix time like "3 days ago"; "just now" within 10 seconds, "never" for None."""
     if time_ns is None:
         return "never"
     elapsed_s = max(0, int(time.time() - time_ns / 10**9))
@@ -180,6 +181,7 @@ def format_age(time_ns: int | None) -> str:
 
 
 def format_moment(time_ns: int | None) -> str:
+    """Format a Unix time like "2026-01-31 14:05 UTC", or None as ""."""
     if time_ns is None:
         return ""
     return f"{datetime.fromtimestamp(time_ns / 10**9, UTC):%Y-%m-%d %H:%M} UTC"

@@ -106,7 +106,10 @@ class FormDeduplicator:
         request: web.Request,
         view: Callable[[], Awaitable[web.StreamResponse]],
     ) -> web.StreamResponse:
-        """Run `view`, or replay its response if this browser has just sent the same form."""
+        """Run `view`, or replay its response if this browser has just sent the same form.
+
+        A duplicate waits for the first submission. Errors and streamed responses are not replayed.
+        """
         submission = _Submission(request.path, await request.read())
         previous = self._last.get(browser_id)
         if previous is not None and (previous.path, previous.body) == (
@@ -152,6 +155,7 @@ class WebSite:
         self._views = (*sso_routes, *VIEWS)
 
     def make_routes(self) -> list[web.RouteDef]:
+        """Return the routes of static files, single sign-on and all views."""
         routes = [web.get("/static/{name}", partial(send_static, "sampan.hub.web"))]
         for method, path, view in self._views:
             # GET also adds HEAD.
@@ -159,10 +163,15 @@ class WebSite:
         return routes
 
     async def not_found(self, request: web.Request) -> web.StreamResponse:
+        """Render the 404 page."""
         return await self._dispatch(_reject_unknown, request)
 
     async def _dispatch(self, view: View, request: web.Request) -> web.StreamResponse:
-        """Run the view for the request; turn errors into error pages or a login redirect."""
+        """Run the view for the request; turn errors into error pages or a login redirect.
+
+        A POST is checked for its CSRF token, deduplicated and run as a write. A disconnect gives
+        400, and an unexpected exception is logged and gives the 500 page.
+        """
         web_request = await create_web_request(request, self._services, self._renderer)
         try:
             if request.method == "POST":
@@ -190,7 +199,11 @@ class WebSite:
 
 
 async def _submit(web_request: WebRequest, view: View) -> web.StreamResponse:
-    """Check the CSRF token and run the view; ask for confirmation if automation would stop."""
+    """Read the form, check its CSRF token, and run the view as a write.
+
+    The provider's back-channel logout skips the form and the check. AutomationWouldStop renders the
+    confirmation page.
+    """
     if web_request.request.path != _CSRF_EXEMPT_PATH:
         await web_request.read_form()
     try:
@@ -200,10 +213,12 @@ async def _submit(web_request: WebRequest, view: View) -> web.StreamResponse:
 
 
 def _to_response(reply: ViewResult) -> web.StreamResponse:
+    """Render a Page to a response; return any other result unchanged."""
     return reply.visit.render_response(reply) if isinstance(reply, Page) else reply
 
 
 def _render_error(web_request: WebRequest, error: SampanError) -> web.StreamResponse:
+    """Render the error page with the error's HTTP status and title."""
     status, title = get_error_status(error)
     web_request.set_error(error, status=status)
     return _to_response(web_request.render("error.html", title=title, error=error))
@@ -215,7 +230,11 @@ async def _reject_unknown(_request: WebRequest) -> web.StreamResponse:
 
 
 def _find_return_path(request: web.Request, prefix: str) -> str:
-    """Return the page to come back to after signing in: for a form, the page that it is on."""
+    """Return the page to come back to after signing in: the request's own for GET.
+
+    For a form it is the Referer's path and query without `prefix`, or "/" if that is missing or
+    invalid.
+    """
     if request.method == "GET":
         return request.rel_url.raw_path_qs
     try:

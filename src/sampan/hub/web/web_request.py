@@ -89,6 +89,7 @@ class WebRequest(HubRequest):
         *,
         account: Account | None,
     ) -> None:
+        """Wrap the request; an anonymous browser without a valid visitor cookie gets a new one."""
         super().__init__(request, services, Principal(account) if account else ANONYMOUS)
         self.form = FormFields()
         self.question = ""  # the title of the page that asks about webhooks and builds
@@ -103,6 +104,7 @@ class WebRequest(HubRequest):
 
     @property
     def theme(self) -> str:
+        """The theme in the cookie: "light", "dark", or "" if it is missing or invalid."""
         theme = self.request.cookies.get(THEME_COOKIE, "")
         return theme if theme in THEMES else ""
 
@@ -116,7 +118,7 @@ class WebRequest(HubRequest):
         return self.request.query.get(name, default).strip()
 
     def parse_paging(self, size: int) -> Paging:
-        """Return the page of a list that the query asks for."""
+        """Return the page of a list that `?page=` asks for; the first if it is invalid."""
         text = self.query("page", "1")
         return Paging(max(1, int(text)) if _PAGE_NUMBER_PATTERN.fullmatch(text) else 1, size)
 
@@ -179,7 +181,11 @@ class WebRequest(HubRequest):
         return Page(self, template, values)
 
     def render_response(self, page: Page) -> web.Response:
-        """Render the page into a response."""
+        """Render the page into a finalized response, with the common values and the `?note=`.
+
+        Links get the hub's path prefix. An error from `set_error` sets the status and refills the
+        form; TooManyAttempts adds Retry-After.
+        """
         error, field, status = self._error or (None, "", 200)
         values = {
             "visit": self,
@@ -200,7 +206,10 @@ class WebRequest(HubRequest):
         return self.finalize(response)
 
     def redirect(self, path: str, *, note: str = "") -> web.Response:
-        """Redirect to a page of the hub, which shows the message `note` (a key of pages.NOTES)."""
+        """Redirect with 303 to a page of the hub, below its path prefix.
+
+        The page shows the message `note`, a key of pages.FLASH_MESSAGES.
+        """
         if note:
             path += f"{'&' if '?' in path else '?'}{urlencode({'note': note})}"
         location = self.services.path + path
@@ -209,7 +218,7 @@ class WebRequest(HubRequest):
     def redirect_to_repository(
         self, repository: HubRepository, tail: str, note: str = "saved"
     ) -> web.Response:
-        """Redirect to a page of the repository."""
+        """Redirect to the repository's page plus `tail`, which shows the message `note`."""
         return self.redirect(make_repository_path(repository, tail), note=note)
 
     async def open_session(self, account: Account, sso_session: str = "") -> None:
@@ -239,7 +248,10 @@ class WebRequest(HubRequest):
         return self._session_id
 
     def finalize(self, response: web.Response) -> web.Response:
-        """Add the cookies and security headers to a response, and return it."""
+        """Add the cookies, security headers and `Cache-Control: no-store`; return the response.
+
+        Cookies are HttpOnly, SameSite=Lax, limited to the hub's path, and Secure on https.
+        """
         secure = self.base_url.startswith("https://")
         for name, (value, max_age_s) in self._cookies.items():
             response.set_cookie(
@@ -259,7 +271,11 @@ class WebRequest(HubRequest):
 def rerender_on_error(
     page: View, *errors: type[SampanError], field: str = "", status: int = 400
 ) -> Callable[[View], View]:
-    """Decorate a form view so that `errors` re-render `page` with the error and the input."""
+    """Decorate a form view so that `errors` re-render `page` with the error and the input.
+
+    AutomationWouldStop always propagates. The result is async and runs a sync view in its own write
+    transaction.
+    """
 
     def wrap(view: View) -> View:
         async def run(request: WebRequest) -> ViewResult:
@@ -290,6 +306,6 @@ async def create_web_request(
 
 
 def sanitize_redirect_path(path: str) -> str:
-    """Return `path` if it is a local path, or else "/", to prevent open redirects."""
+    """Return `path` if it is a printable local path, or else "/", to prevent open redirects."""
     is_local = path.startswith("/") and not path.startswith(("//", "/\\"))
     return path if is_local and path.isprintable() else "/"

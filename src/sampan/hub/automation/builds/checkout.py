@@ -55,7 +55,8 @@ class Checkout(Collaborator, kw_only=True):
     async def list_refs(self, remote: GitRemote, scratch: Path, *, key: str) -> dict[str, str]:
         """Return the commit of every branch and tag, by full ref name.
 
-        Raises GitFailed, AddressRefused or HostUnknown.
+        Annotated tags are peeled. Names over 255 characters, and lines after the first `_MAX_REFS`,
+        are ignored. Raises GitFailed, AddressRefused or HostUnknown.
         """
         git = await self._make_git(remote, scratch, scratch, key)
         output = await git.run("ls-remote", "--heads", "--tags", "--", remote.url)
@@ -72,7 +73,8 @@ class Checkout(Collaborator, kw_only=True):
     ) -> CheckedOutTree:
         """Check out `ref` and its submodules under `scratch`, without .git directories.
 
-        Raises GitFailed, RefNotFound, AddressRefused or HostUnknown.
+        Raises GitFailed, RefNotFound, AddressRefused or HostUnknown, and InvalidArgument for a bad
+        submodule URL or too many submodules.
         """
         tree = scratch / "tree"
         await self.workers.run(tree.mkdir)
@@ -136,7 +138,11 @@ class Checkout(Collaborator, kw_only=True):
     async def _fetch_submodules(
         self, parent: GitRemote, tree: Path, scratch: Path, key: str, *, depth: int
     ) -> None:
-        """Check out the submodules of `tree` recursively; only the parent's host gets `key`."""
+        """Check out the submodules of `tree` recursively, if it has any.
+
+        Only a submodule with the parent's scheme and host gets `key`. Raises InvalidArgument if
+        there are too many or they nest too deeply, and BadSourceUrl for a URL that is not allowed.
+        """
         if not (tree / ".gitmodules").is_file():
             return
         local_git = Git(tree, home=scratch / "home", protocols=())
@@ -165,6 +171,7 @@ class Checkout(Collaborator, kw_only=True):
             )
 
     def _parse_submodule(self, url: str) -> GitRemote:
+        """Parse a submodule's URL. Raises BadSourceUrl, with credentials redacted."""
         try:
             return parse_remote(url, self.directories)
         except BadSourceUrl as error:
@@ -183,7 +190,7 @@ async def _run_shallow(git: Git, *arguments: str, trailing_args: tuple[str, ...]
 
 
 def _format_host_key_alias(remote: GitRemote) -> str:
-    """Return the server's name as ssh writes it in known_hosts, with its port."""
+    """Return the server's name as in known_hosts: "host" for port 22, otherwise "[host]:port"."""
     return remote.host if remote.port == SSH_PORT else f"[{remote.host}]:{remote.port}"
 
 
@@ -193,7 +200,10 @@ def _bracket_ipv6(address: str) -> str:
 
 
 def _prepare_home(home: Path, key: str) -> None:
-    """Create git's home directory with its configuration and the SSH key, if any."""
+    """Create git's home directory with its configuration, and replace its SSH key.
+
+    An empty `key` removes the previous key.
+    """
     home.mkdir(exist_ok=True, mode=0o700)
     (home / CONFIG_FILE).write_text(_SAFE_DIRECTORY_CONFIG)
     path = home / "key"
@@ -205,6 +215,7 @@ def _prepare_home(home: Path, key: str) -> None:
 
 
 def _remove_git_directories(tree: Path) -> None:
+    """Delete every `.git` directory and `.git` file in the tree."""
     for directory, names, files in os.walk(tree):
         if ".git" in names:
             shutil.rmtree(Path(directory, ".git"))

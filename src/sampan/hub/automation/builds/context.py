@@ -61,6 +61,7 @@ def _is_lfs_pointer(path: Path) -> bool:
 
 
 def _read_ignore_rules(root: Path) -> IgnoreRules:
+    """Parse the first MiB of the context's .dockerignore; return empty rules if there is none."""
     ignore_file = resolve_beneath(root, IGNORE_FILE)
     if not ignore_file.is_file():
         return IgnoreRules()
@@ -69,7 +70,11 @@ def _read_ignore_rules(root: Path) -> IgnoreRules:
 
 
 def _walk(root: Path, rules: IgnoreRules, dockerfile: str) -> Iterator[Path]:
-    """Yield paths below the root, parents first, without entering symlinks or ignored trees."""
+    """Yield paths below the root in sorted order, parents first, including ignored ones.
+
+    Does not enter symlinks, or an ignored directory unless it holds the Dockerfile or an exception
+    rule may match below it.
+    """
     for directory, names, files in os.walk(root):
         names.sort()
         for name in sorted([*names, *files]):

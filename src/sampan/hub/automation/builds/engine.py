@@ -140,7 +140,11 @@ class BuildEngineClient:
         )
 
     async def _request(self, method: str, path: str, query: Mapping[str, str]) -> bytes:
-        """Send a request to the engine's API, and return the response body."""
+        """Send a request to the engine's API, and return the response body.
+
+        Raises EngineRefused for a status of 400 or more, and EngineUnreachable for a connection
+        error.
+        """
         try:
             async with (
                 self._open_session() as session,
@@ -155,7 +159,11 @@ class BuildEngineClient:
     async def _stream(
         self, path: str, query: Mapping[str, str], headers: Mapping[str, str], body: Path | None
     ) -> AsyncIterator[dict[str, Any]]:
-        """POST the file `body`, if any, to the engine, and yield the response's JSON lines."""
+        """POST the file `body`, if any, to the engine, and yield the response's JSON lines.
+
+        Raises EngineRefused for a status of 400 or more, and EngineUnreachable for a connection
+        error or invalid JSON.
+        """
         try:
             async with self._open_session() as session:
                 with _open_body(body) as source:
@@ -176,6 +184,7 @@ class BuildEngineClient:
 
     @asynccontextmanager
     async def _open_session(self) -> AsyncIterator[aiohttp.ClientSession]:
+        """Open a new session to the engine, with a timeout only for connecting."""
         connector: aiohttp.BaseConnector
         if self._socket_path:
             connector = aiohttp.UnixConnector(self._socket_path)
@@ -194,6 +203,7 @@ def _open_body(path: Path | None) -> AbstractContextManager[BinaryIO | None]:
 
 
 async def _read_error_message(response: aiohttp.ClientResponse) -> str:
+    """Return the JSON `message` in the body's first 8 KiB, or its text, or "no reason given"."""
     text = (await read_up_to(response, 8192)).decode("utf-8", "replace")
     try:
         return str(msgspec.json.decode(text)["message"])

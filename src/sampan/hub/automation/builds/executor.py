@@ -122,7 +122,11 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
     tokens: BuildTokens
 
     async def run(self, build: AutomatedBuild) -> AutomatedBuildOutcome:
-        """Fetch, build and push, writing the build log. Build failures are returned, not raised."""
+        """Fetch, build and push, writing the build log.
+
+        Build failures are returned, not raised. The log always ends with the outcome and is
+        flushed, even if the task is cancelled.
+        """
         out = self.logs.make_writer(build.id)
         out.write_line(f"Build {build.id}: {build.source_type} {build.source_ref} to :{build.tag}")
         outcome = AutomatedBuildOutcome(BuildStatus.CANCELLED, "cancelled")
@@ -138,7 +142,11 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         return outcome
 
     async def _try_build(self, build: AutomatedBuild, out: LogWriter) -> AutomatedBuildOutcome:
-        """Run the build within its time limit, and turn any failure into an outcome."""
+        """Run the build within its time limit, and turn any failure into an outcome.
+
+        InvalidArgument gives FAILED. A timeout or any other error gives ERROR; an unexpected
+        exception is also logged.
+        """
         try:
             async with asyncio.timeout(self.timeout_s):
                 digest = await self._build(build, out)
@@ -156,7 +164,10 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
             )
 
     async def _build(self, build: AutomatedBuild, out: LogWriter) -> str:
-        """Fetch, build and push; return the image's digest."""
+        """Fetch, build and push; return the image's digest.
+
+        Always removes its scratch directory.
+        """
         source = (await self._authorize(build)).source
         scratch_name = await self.workers.run(
             tempfile.mkdtemp, prefix=f"{build.id}-", dir=self.scratch
@@ -173,7 +184,10 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         return await self._push(build, image, out)
 
     async def _authorize(self, build: AutomatedBuild) -> _AuthorizedSource:
-        """Read the source and its rights; called before each step. Raises HolderLostAccess."""
+        """Read the source and its holder's current rights; called before each step.
+
+        Raises SourceNotLinked or HolderLostAccess.
+        """
 
         def load(connection: Connection) -> _AuthorizedSource:
             source = sources.get(connection, build.repository_id)
@@ -186,7 +200,11 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
     async def _fetch_context(
         self, build: AutomatedBuild, source: GitBuildSource, scratch: Path, out: LogWriter
     ) -> Path:
-        """Check out the build's ref and return the path of its packed context."""
+        """Check out the build's ref and return the path of its packed context.
+
+        Records the commit in the database. Writes progress, git errors and a warning about Git LFS
+        pointers to the build log. Raises TimeoutError after FETCH_TIMEOUT_S.
+        """
         remote = parse_remote(source.url, self.checkout.directories)
         key = self.sealer.unseal(source.deploy_key) if source.deploy_key else ""
         out.write_line(f"Fetching {source.url}")
@@ -210,7 +228,11 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         return context
 
     async def _build_image(self, build: AutomatedBuild, context: Path, out: LogWriter) -> str:
-        """Build the image and return its id."""
+        """Build the image with the holder's pull rights, log the output, and return the image ID.
+
+        With caching, reuses the cache's images and tags the new stages. Raises HolderLostAccess, or
+        BuildFailed if the engine reports an error or no ID.
+        """
         authorized = await self._authorize(build)
         host = self.registry
         token = self.tokens.sign_pull_token(authorized.caller, self.timeout_s)
@@ -238,7 +260,10 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         return str(aux["ID"])
 
     async def _tag_stages(self, stages: Sequence[str], cache: str) -> None:
-        """Tag the stages' images so that the next build can reuse their steps. Logs failures."""
+        """Tag the stages' images as `cache:stage-N`, so that the next build can reuse their steps.
+
+        Stops at the first failure and only logs it.
+        """
         try:
             for number, image in enumerate(stages):
                 await self.engine.tag(image, cache, f"stage-{number}")
@@ -251,16 +276,17 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         return _hash(self.registry, authorized.caller.name, account and account.created_ns)
 
     def _derive_cache_name(self, build: AutomatedBuild, authorized: _AuthorizedSource) -> str:
-        """Return the image name under which the engine keeps this build's cache."""
+        """Return the cache's image name, specific to holder, repository, context and Dockerfile."""
         repository_key = (authorized.repository.id, authorized.repository.created_ns)
         dockerfile_key = (build.build_context, build.dockerfile)
         namespace = self._derive_cache_namespace(authorized)
         return f"{CACHE_HOST}/{_hash(namespace, *repository_key, *dockerfile_key)}"
 
     async def _push(self, build: AutomatedBuild, image: str, out: LogWriter) -> str:
-        """Push the image under the build's tag, untag it in the engine, and return its digest.
+        """Push the image under the build's tag and return its digest; always untag it afterwards.
 
-        Raises BuildFailed, HolderLostAccess, or TimeoutError after PUSH_TIMEOUT_S.
+        Retries, MAX_PUSH_ATTEMPTS times in total, if another build moves the tag meanwhile. Raises
+        BuildFailed, HolderLostAccess, or TimeoutError after PUSH_TIMEOUT_S.
         """
         authorized = await self._authorize(build)
         host = self.registry
@@ -301,7 +327,10 @@ def _hash(*parts: object) -> str:
 async def _log_stream(
     messages: AsyncIterator[dict[str, Any]], out: LogWriter, stages: StageImages | None = None
 ) -> dict[str, Any]:
-    """Log the messages of a stream and return the last `aux`. Raises BuildFailed."""
+    """Write a stream's messages to the build log and to `stages`; return the last `aux`, or {}.
+
+    Raises BuildFailed at the first `error` message, after logging it.
+    """
     aux: dict[str, Any] = {}
     async for message in messages:
         if "error" in message:
@@ -316,7 +345,10 @@ async def _log_stream(
 
 
 def _format_message(message: dict[str, Any]) -> str:
-    """Return a message's text for the log, leaving out progress bars."""
+    """Return a message's `stream` or `status` text for the log; "" for progress bars and others.
+
+    The hub's own build argument is removed from the warning about unused arguments.
+    """
     if "stream" in message:
         return _UNUSED_ARGS_WARNING.sub(_drop_internal_argument, str(message["stream"]))
     if "status" in message and not message.get("progressDetail"):
@@ -326,7 +358,7 @@ def _format_message(message: dict[str, Any]) -> str:
 
 
 def _drop_internal_argument(match: re.Match[str]) -> str:
-    """Remove the hub's own build argument from Docker's warning about unused ones."""
+    """Return the warning about unused arguments without the hub's own; "" if none remain."""
     names = " ".join(name for name in match[2].split() if name != CACHE_NAMESPACE_ARG)
     return f"{match[1]}{names}{match[3]}" if names else ""
 

@@ -67,17 +67,21 @@ class LogWriter:
             self._buffer.append(text)
 
     def write_line(self, text: str) -> None:
-        """Add a line that begins with the time of day to the buffer."""
+        """Buffer a line with the prefix "[HH:MM:SS]", in UTC."""
         self.write(f"[{time.strftime('%H:%M:%S', time.gmtime())}] {text}\n")
 
     async def flush(self) -> None:
+        """Empty the buffer into the log file, in a worker thread; see `_append`."""
         if self._buffer:
             text = "".join(self._buffer)
             self._buffer = []
             await self._workers.run(self._append, text)
 
     def _append(self, text: str) -> None:
-        """Append the text without control sequences, truncating the log at its size limit."""
+        """Append the text without control sequences, creating the file with mode 0600.
+
+        At MAX_LOG_BYTES, writes a truncation notice and discards all further text.
+        """
         if self._is_truncated:
             return
         content = _CONTROL_SEQUENCES.sub("", text).encode("utf-8", "replace")

@@ -14,7 +14,8 @@ def start_builds(
 ) -> list[int]:
     """Queue a build for each rule that matches the ref, automatic or not; return the ids.
 
-    Raises SourceNotLinked, HolderLostAccess, InvalidArgument.
+    Raises SourceNotLinked, HolderLostAccess, or InvalidArgument if the ref is invalid or no rule
+    matches.
     """
     _check_holder(connection, repository_id)
     if kind not in {BRANCH, TAG} or not name or len(name) > 255 or name.startswith("-"):
@@ -38,12 +39,12 @@ def start_builds(
 
 
 def _check_holder(connection: Connection, repository_id: int) -> None:
-    """Raise HolderLostAccess if the account that linked the source may no longer build it."""
+    """Raise HolderLostAccess if the source's holder may no longer build, or SourceNotLinked."""
     require_holder(connection, sources.get(connection, repository_id).linked_by, repository_id)
 
 
 def start_again(connection: Connection, build: AutomatedBuild, *, requested_by: str) -> int:
-    """Queue the same ref and tag again, at the ref's current commit.
+    """Queue a manual build with the same settings, at the ref's current commit; return its ID.
 
     Raises SourceNotLinked, HolderLostAccess.
     """

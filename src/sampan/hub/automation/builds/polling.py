@@ -42,7 +42,7 @@ def enqueue_matching(
 ) -> list[int]:
     """Queue a build for each automatic rule that matches the ref, and return the ids.
 
-    A poll skips a commit if the tag's newest build already has it.
+    A poll skips a commit if the tag's newest build already has it and did not fail.
     """
     rules = [rule for rule in sources.list_rules(connection, repository_id) if rule.autobuild]
     return [
@@ -93,7 +93,11 @@ class Poller(Collaborator):
             self._in_progress.discard(source.repository_id)
 
     async def _poll(self, source: GitBuildSource) -> None:
-        """Fetch the source's refs, record the poll, and queue builds for refs that moved."""
+        """Fetch the source's refs, record the poll, and queue builds for refs that moved.
+
+        A fetch failure or a holder's lost access is stored as the poll's error and leaves the known
+        refs unchanged. Calls `on_queued` if builds were queued.
+        """
         error = ""
         refs = {}
         try:
@@ -132,7 +136,10 @@ class Poller(Collaborator):
 
 
 def _enqueue_changed(connection: Connection, repository_id: int, refs: dict[str, str]) -> list[int]:
-    """Store the refs, queue builds for changed refs (except on the first poll); return the IDs."""
+    """Store the refs, queue builds for new and moved refs, and return the IDs.
+
+    Queues nothing if no refs were known before, as on the first poll.
+    """
     previous = sources.read_known_refs(connection, repository_id)
     if refs != previous:
         sources.set_refs(connection, repository_id, refs)

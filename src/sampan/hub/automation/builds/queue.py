@@ -143,6 +143,7 @@ def is_up_to_date(
 
 
 def _prune_finished_builds(connection: Connection, repository_id: int) -> None:
+    """Delete the repository's finished builds, except the newest HISTORY_LIMIT."""
     expired = (
         select(builds.c.id)
         .where(builds.c.repository_id == repository_id, builds.c.state.not_in(ACTIVE_STATES))
@@ -153,7 +154,10 @@ def _prune_finished_builds(connection: Connection, repository_id: int) -> None:
 
 
 def claim(connection: Connection) -> AutomatedBuild | None:
-    """Mark the oldest build that may run now as running, and return it."""
+    """Mark the oldest pending build whose tag is not being built as running, and return it.
+
+    Counts an attempt and sets the start time. Returns None if no build can start.
+    """
     rows = connection.execute(
         select(builds).where(builds.c.state.in_(ACTIVE_STATES)).order_by(builds.c.id)
     ).all()
@@ -172,8 +176,10 @@ def has_pending(connection: Connection) -> bool:
 
 
 def recover(connection: Connection) -> list[AutomatedBuild]:
-    """Requeue or finish the builds that were running when the hub stopped; return the requeued
-    ones.
+    """Requeue the builds that were running when the hub stopped, and return their old records.
+
+    A build with a cancel request is cancelled instead, and one that has used MAX_ATTEMPTS ends in
+    an error.
     """
     requeued = []
     for row in connection.execute(select(builds).filter_by(state=BuildStatus.RUNNING)).all():
@@ -200,7 +206,10 @@ def _update(connection: Connection, build_id: int, **values: object) -> None:
 def finish(
     connection: Connection, build_id: int, state: BuildStatus, reason: str = "", *, digest: str = ""
 ) -> None:
-    """Record a build's final state, unless it has already finished."""
+    """Record a build's final state, digest and finish time, unless it has already finished.
+
+    Keeps only the last 1024 characters of `reason`.
+    """
     connection.execute(
         update(builds)
         .where(builds.c.id == build_id, builds.c.state.in_(ACTIVE_STATES))

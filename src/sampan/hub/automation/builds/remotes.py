@@ -39,7 +39,12 @@ class GitRemote(Struct, frozen=True):
 
 
 def parse_remote(text: str, directories: Sequence[Path] = ()) -> GitRemote:
-    """Check a git address; file URLs must lie below one of `directories`. Raises BadSourceUrl."""
+    """Check a git address; file URLs must lie below one of `directories`.
+
+    Raises BadSourceUrl. Rejects passwords, a user name other than for ssh, a query, a fragment and
+    an empty path. A file URL's symlinks are resolved, and `user@host:` with a path that starts with
+    / or ~ becomes an ssh URL.
+    """
     text = text.strip()
     if not text or len(text) > _MAX_URL_LENGTH or not text.isprintable() or " " in text:
         raise BadSourceUrl("the source must be a URL without spaces")

@@ -69,7 +69,7 @@ DEFAULT_RULE = BuildRule(BRANCH, "/^(main|master)$/", "latest")
 
 
 def parse_ref(qualified_name: str) -> SourceRef | None:
-    """Parse refs/heads/NAME or refs/tags/NAME; return None for other refs."""
+    """Parse refs/heads/NAME or refs/tags/NAME; None for other refs or an unprintable name."""
     for kind, prefix in _REF_PREFIXES.items():
         name = qualified_name.removeprefix(prefix)
         # The name is written to logs.
@@ -117,7 +117,10 @@ def _is_pattern(source: str) -> bool:
 
 
 def check_rule(rule: BuildRule) -> BuildRule:
-    """Return the rule in its normal form. Raises BadBuildRule."""
+    """Validate the rule and return it with normalised Dockerfile and context paths.
+
+    Raises BadBuildRule.
+    """
     if rule.source_type not in _REF_PREFIXES:
         raise BadBuildRule("a rule's type must be branch or tag")
     texts = (rule.source, rule.docker_tag, rule.dockerfile, rule.build_context)
@@ -157,7 +160,11 @@ def _check_tag(rule: BuildRule) -> None:
 
 
 def _normalise_paths(dockerfile: str, context: str) -> tuple[str, str]:
-    """Return the Dockerfile's path relative to the context, and the context as /path."""
+    """Return the Dockerfile's path relative to the context, and the context as /path.
+
+    An empty Dockerfile path means "Dockerfile", and an empty context means the Dockerfile's
+    directory. Raises BadBuildRule if either path escapes through "..".
+    """
     dockerfile = dockerfile.strip().removeprefix("./")
     dockerfile = dockerfile.lstrip("/") or "Dockerfile"
     context = context.strip()
@@ -170,6 +177,7 @@ def _normalise_paths(dockerfile: str, context: str) -> tuple[str, str]:
 
 
 def _compile(expression: str) -> "re2._Regexp[str]":
+    """Compile an RE2 expression. Raises BadBuildRule if it is invalid."""
     try:
         return compile_regex(expression)
     except BadTagPattern as error:

@@ -53,7 +53,11 @@ class BuildRunner(Collaborator):
             running.cancel()
 
     async def run(self) -> None:
-        """Run queued builds until cancelled."""
+        """Recover interrupted builds, then run queued builds until cancelled.
+
+        Checks for new builds and cancel requests on `wake` and every POLL_INTERVAL_S, logging
+        errors. Also removes the logs of deleted builds hourly.
+        """
         await self._recover()
         async with TaskGroup() as tasks:
             sweep = run_periodically(
@@ -72,7 +76,10 @@ class BuildRunner(Collaborator):
                 self._wake = asyncio.Event()
 
     async def _recover(self) -> None:
-        """Clear the scratch directory, and requeue the builds interrupted by a shutdown."""
+        """Clear the scratch directory, and requeue the builds interrupted by a shutdown.
+
+        Notes the restart in each build's log and in the hub's log.
+        """
         await self.workers.run(_clear_scratch, self.scratch)
         for build in await self.database.write(queue.recover):
             out = self.logs.make_writer(build.id)
@@ -100,7 +107,11 @@ class BuildRunner(Collaborator):
             tasks.create_task(self._run_build(build))
 
     async def _run_build(self, build: AutomatedBuild) -> None:
-        """Run a claimed build and record its outcome, unless the hub's shutdown interrupts it."""
+        """Run a claimed build and record its outcome, unless the hub's shutdown interrupts it.
+
+        A build cancelled since its claim is not started. An unexpected exception is logged and
+        recorded as ERROR. Always frees the slot and wakes the runner.
+        """
         log.info(fields("build started", build=build.id, tag=build.tag, attempt=build.attempts))
         outcome = AutomatedBuildOutcome(BuildStatus.CANCELLED, "cancelled")
         try:
@@ -121,6 +132,7 @@ class BuildRunner(Collaborator):
             self.wake()
 
     async def _finish(self, build: AutomatedBuild, outcome: AutomatedBuildOutcome) -> None:
+        """Store the build's outcome in the database, and log it."""
         await self.database.write(
             queue.finish, build.id, outcome.state, outcome.reason, digest=outcome.digest
         )
@@ -134,7 +146,10 @@ class BuildRunner(Collaborator):
 
 
 def _clear_scratch(scratch: Path) -> None:
-    """Delete leftovers of a killed hub, but not the directory, which polling may be using."""
+    """Create the scratch directory, and delete a killed hub's leftover directories in it.
+
+    The directory itself is retained, because polling may be using it.
+    """
     scratch.mkdir(parents=True, exist_ok=True, mode=0o700)
     for leftover in list(scratch.iterdir()):
         shutil.rmtree(leftover, ignore_errors=True)

@@ -69,9 +69,9 @@ def link(
 ) -> GitBuildSource:
     """Link a source or change its URL, keeping existing rules, arguments and trigger.
 
-    A new source gets the default rule, and an ssh source gets a deploy key. Builds then have the
-    rights of `holder`. Linking the same URL again takes the source over only from an account that
-    has lost its rights.
+    A new source gets the default rule, with an audit entry, and an ssh source gets a deploy key.
+    Builds then have the rights of `holder`. A new URL clears the known refs and the last poll.
+    Linking the same URL again takes the source over only from an account that has lost its rights.
     """
     existing = find(connection, repository_id)
     if existing is None:
@@ -153,7 +153,10 @@ def list_rules(connection: Connection, repository_id: int) -> list[BuildRule]:
 
 
 def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildRule]) -> None:
-    """Replace the source's ordered rules and write an audit entry. Raises BadBuildRule."""
+    """Replace the source's ordered rules with their normal forms, and write an audit entry.
+
+    Raises BadBuildRule for an invalid rule or more than MAX_RULES.
+    """
     if len(rules) > MAX_RULES:
         raise BadBuildRule(f"a source has at most {MAX_RULES} rules")
     checked = [check_rule(rule) for rule in rules]
@@ -182,7 +185,11 @@ def rotate_trigger_secret(connection: Connection, repository_id: int, sealer: Se
 
 
 def parse_arguments(text: str) -> dict[str, str]:
-    """Parse build arguments from lines NAME=value. Raises InvalidArgument."""
+    """Parse build arguments from stripped NAME=value lines, skipping empty lines.
+
+    The last value of a name wins. Raises InvalidArgument for an invalid name, a missing "=", an
+    overlong value or more than MAX_ARGUMENTS.
+    """
     arguments: dict[str, str] = {}
     for line in filter(None, map(str.strip, text.splitlines())):
         name, equals, value = line.partition("=")
@@ -208,9 +215,9 @@ def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, st
 
 
 def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
-    """Return the sources that are due to be polled."""
+    """Return the polled sources whose interval has elapsed or whose last poll is in the future."""
     due_ns = build_sources.c.polled_ns + build_sources.c.poll_s * 10**9
-    # The clock moved.
+    # A last poll in the future means that the clock was set back.
     is_due = (due_ns <= now_ns) | (build_sources.c.polled_ns > now_ns + CLOCK_CHECK_NS)
     query = select(build_sources).where(build_sources.c.poll_s > 0, is_due)
     return list_records(connection, GitBuildSource, query)
@@ -241,7 +248,10 @@ def set_refs(connection: Connection, repository_id: int, refs: Mapping[str, str]
 
 
 def record_ref(connection: Connection, repository_id: int, ref: str, commit: str) -> None:
-    """Record a commit that a trigger reported, so that polling doesn't build it again."""
+    """Record a commit that a trigger reported, so that polling doesn't build it again.
+
+    Does nothing if no refs are known yet, so that the first poll still counts as the first.
+    """
     refs = build_source_refs
     changed = connection.execute(
         update(refs).filter_by(repository_id=repository_id, ref=ref).values(commit=commit)

@@ -29,14 +29,17 @@ class StageImages:
         return tuple(self._images) if self._is_consistent else ()
 
     def feed(self, text: str) -> None:
-        """Read one build message, and keep a stage's last image when the next stage begins."""
+        """Read one build message, and keep a stage's last image when the next stage begins.
+
+        An unexpected step number or total invalidates all images.
+        """
         image = _IMAGE.fullmatch(text)
         step = _STEP.match(text)
         if image is not None:
             self._last_image = image[1]
         if step is not None:
             self._step += 1
-            # The first one is the engine's own.
+            # The first total comes from the engine: no step has produced output yet.
             self._total_steps = self._total_steps or int(step[2])
             numbers = (int(step[1]), int(step[2]))
             if numbers != (self._step, self._total_steps) or self._step > self._total_steps:

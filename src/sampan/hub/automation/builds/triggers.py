@@ -43,7 +43,7 @@ class PushedRef(Struct, frozen=True):
 
 
 def parse_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[PushedRef]:
-    """Authenticate a webhook and return the pushed refs.
+    """Authenticate a webhook and return the pushed refs; [] for an event other than a push.
 
     Raises InvalidTriggerSignature before parsing the body, and BadPayload if the body is malformed.
     """
@@ -72,7 +72,7 @@ def _is_authentic(event_header: str, headers: Mapping[str, str], body: bytes, se
 
 
 def _parse_ref_payload(payload: dict[str, Any]) -> Iterator[PushedRef]:
-    """Read GitHub's and GitLab's payload, whose `after` is all zeros for a deleted ref."""
+    """Yield the branch or tag of a GitHub or GitLab payload, unless it was deleted."""
     ref = parse_ref(str(payload["ref"]))
     commit = str(payload["after"])
     if ref is not None and commit.strip("0"):
@@ -80,7 +80,7 @@ def _parse_ref_payload(payload: dict[str, Any]) -> Iterator[PushedRef]:
 
 
 def _parse_bitbucket_payload(payload: dict[str, Any]) -> Iterator[PushedRef]:
-    """Read Bitbucket's payload: Cloud nests the changes in `push`, the server doesn't."""
+    """Yield the branches and tags of a Bitbucket Cloud or Server payload, except deleted ones."""
     is_cloud = "push" in payload
     for change in payload["push"]["changes"] if is_cloud else payload["changes"]:
         if is_cloud:

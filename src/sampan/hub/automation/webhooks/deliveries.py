@@ -97,7 +97,11 @@ def has_events(connection: Connection) -> bool:
 
 
 def collect_events(connection: Connection, base_url: str, now_ns: int) -> int:
-    """Create deliveries for the oldest push events, delete the events and return their count."""
+    """Create deliveries for the oldest push events, delete the events and return their count.
+
+    Handles at most EVENT_BATCH_SIZE events. Only active webhooks that existed at the time of the
+    push get a delivery.
+    """
     events = connection.execute(
         select(push_events).order_by(push_events.c.id).limit(EVENT_BATCH_SIZE)
     ).all()
@@ -127,6 +131,7 @@ def collect_events(connection: Connection, base_url: str, now_ns: int) -> int:
 def build_push_payload(
     connection: Connection, repository_id: int, push: Push, base_url: str
 ) -> str:
+    """Return the JSON payload for a push to the repository. Raises RepositoryNotFound."""
     automated = has_rows(connection, select(build_sources).filter_by(repository_id=repository_id))
     repository = get_repository(connection, repository_id)
     return make_payload(repository, push, base_url=base_url, automated=automated)
@@ -144,6 +149,7 @@ def _enqueue(connection: Connection, webhook_id: int, now_ns: int, **message: st
 
 
 def _prune_finished_deliveries(connection: Connection, webhook_id: int) -> None:
+    """Delete the webhook's finished deliveries, except the newest HISTORY_LIMIT."""
     expired = (
         select(webhook_deliveries.c.id)
         .where(webhook_deliveries.c.webhook_id == webhook_id, webhook_deliveries.c.state != PENDING)
@@ -163,7 +169,10 @@ def enqueue_test(connection: Connection, hook: Webhook, pusher: str, base_url: s
 
 
 def replay(connection: Connection, delivery: Delivery) -> str:
-    """Create a delivery of the same payload and return its new id: receivers drop known ids."""
+    """Create a delivery of the same payload and return its new id: receivers drop known ids.
+
+    `replay_of` names the original delivery, even for a replay of a replay.
+    """
     message = {"event": delivery.event, "tag": delivery.tag, "payload": delivery.payload}
     original_id = delivery.replay_of or delivery.id
     return _enqueue(
@@ -235,7 +244,8 @@ def claim(
 ) -> ClaimedDelivery | None:
     """Record the start of an attempt and schedule the next; return None if nothing is to be sent.
 
-    Marks the delivery as failed if no attempts remain or the webhook's holder lost permission.
+    Nothing is sent if the delivery is missing, finished or not yet due. If no attempts remain or
+    the webhook's holder lost permission, the delivery is also marked as failed.
     """
     row = connection.execute(
         select(
@@ -291,10 +301,12 @@ def record_outcome(
 
 
 def _make_update(delivery_id: str) -> Update:
+    """Return an UPDATE that affects the delivery only while it is pending."""
     return update(webhook_deliveries).filter_by(id=delivery_id, state=PENDING)
 
 
 def _finish(connection: Connection, delivery_id: str, state: str, now_ns: int) -> None:
+    """Set the delivery's final state and finish time and cancel its retry, if it is pending."""
     statement = _make_update(delivery_id).values(state=state, next_try_ns=None, finished_ns=now_ns)
     connection.execute(statement)
 
@@ -326,7 +338,7 @@ def get(connection: Connection, webhook_id: int, delivery_id: str) -> Delivery:
 def list_attempts(
     connection: Connection, delivery_ids: Sequence[str]
 ) -> dict[str, list[DeliveryAttempt]]:
-    """Return the attempts of each delivery, in order."""
+    """Return the attempts in order by delivery ID; every given ID has a list, possibly empty."""
     attempts: dict[str, list[DeliveryAttempt]] = {delivery_id: [] for delivery_id in delivery_ids}
     rows = connection.execute(
         select(webhook_attempts)

@@ -60,7 +60,10 @@ class WebhookDispatcher(Collaborator, kw_only=True):
         self._wake.set()
 
     async def run(self) -> None:
-        """Send deliveries until cancelled. Interrupted attempts are retried later."""
+        """Mark the previous process's open attempts as interrupted, then send until cancelled.
+
+        Interrupted attempts are retried later. A failed round is logged, and the loop continues.
+        """
         await self.database.write(deliveries.mark_interrupted)
         async with TaskGroup() as tasks:
             while True:
@@ -75,7 +78,11 @@ class WebhookDispatcher(Collaborator, kw_only=True):
                 self._wake = asyncio.Event()
 
     async def run_round(self, tasks: TaskGroup) -> bool:
-        """Start the due deliveries in `tasks`, and return whether there was anything to do."""
+        """Turn push events into deliveries, and start the due deliveries in `tasks`.
+
+        Returns whether anything was collected or claimed. Deliveries that a wrong clock scheduled
+        too far ahead become due now.
+        """
         collected = await self._collect()
         now = self.clock_ns()
         latest_ns = now + self.schedule.compute_delay_ns(self.schedule.attempts, 1)
@@ -121,7 +128,10 @@ class WebhookDispatcher(Collaborator, kw_only=True):
         return [claimed for _, claimed in started]
 
     async def _send(self, claimed: ClaimedDelivery) -> None:
-        """Send a claimed delivery, record the outcome, and free its slot."""
+        """Send a claimed delivery, record and log the outcome, free its slot, and wake the loop.
+
+        An unexpected error is only logged; the delivery is retried after its backoff.
+        """
         try:
             outcome = await self._post(claimed)
             finished_ns = self.clock_ns()
@@ -145,6 +155,7 @@ class WebhookDispatcher(Collaborator, kw_only=True):
             self.wake()
 
     async def _post(self, claimed: ClaimedDelivery) -> PostOutcome:
+        """Sign and POST the payload; if the secret cannot be decrypted, return a failed outcome."""
         body = claimed.payload.encode()
         try:
             secret = self.sealer.unseal(claimed.secret)

@@ -52,7 +52,9 @@ def create(
 ) -> tuple[Webhook, str]:
     """Create a webhook and return it with its secret, which is generated if none is given.
 
-    Raises InvalidArgument, AlreadyExists for a duplicate name, or Conflict at the webhook limit.
+    Stores the secret encrypted and writes an audit entry. Raises InvalidArgument for an invalid
+    name, URL or secret (16 to 200 printable ASCII characters), AlreadyExists for a duplicate name,
+    or Conflict at the webhook limit.
     """
     secret = secret.strip() or make_secret()
     if not (16 <= len(secret) <= 200 and secret.isascii() and secret.isprintable()):
@@ -89,7 +91,10 @@ def make_secret() -> str:
 
 
 def check_name(text: str) -> str:
-    """Return a webhook's name with whitespace normalized, or raise InvalidArgument."""
+    """Return a webhook's name with whitespace normalized.
+
+    Raises InvalidArgument if it is empty, too long or unprintable, or contains a slash.
+    """
     name = " ".join(text.split())
     if not 1 <= len(name) <= MAX_NAME_LENGTH or not name.isprintable() or "/" in name:
         raise InvalidArgument(
@@ -113,6 +118,7 @@ def get_by_name(connection: Connection, repository_id: int, name: str) -> Webhoo
 
 
 def list_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:
+    """Return the repository's webhooks, including disabled ones, sorted by name."""
     query = select(webhooks).filter_by(repository_id=repository_id).order_by(webhooks.c.name)
     return list_records(connection, Webhook, query)
 

@@ -59,10 +59,12 @@ def make_payload(repository: HubRepository, push: Push, *, base_url: str, automa
 
 
 def sign_body(secret: str, body: bytes) -> str:
+    """Return "sha256=" followed by the body's hexadecimal HMAC-SHA256."""
     return "sha256=" + hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
 
 
 def make_headers(delivery_id: str, event: str, secret: str, body: bytes) -> dict[str, str]:
+    """Return the content type, user agent, and the event, delivery and signature headers."""
     return {
         "Content-Type": "application/json",
         "User-Agent": USER_AGENT,

@@ -13,6 +13,7 @@ from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the user's profile with storage usage and whether the email address is confirmed."""
     account = request.require_account()
     services = request.services
     usage = services.census.read_owner_usage(connection, account, services.plan)
@@ -22,7 +23,7 @@ def show(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show, InvalidArgument)
 async def save(request: WebRequest) -> ViewResult:
-    """Save the profile, and ask to confirm a changed email address."""
+    """Save the profile and default visibility; email a confirmation link if the address changed."""
     form = request.form
     account = request.require_account()
 
@@ -43,13 +44,17 @@ async def save(request: WebRequest) -> ViewResult:
 
 
 async def send_confirmation(request: WebRequest) -> ViewResult:
+    """Email the user a new confirmation link, and redirect to the settings."""
     await send_confirmation_email(request, request.require_account())
     return request.redirect("/settings", note="letter")
 
 
 @rerender_on_error(show, InvalidArgument, field="new_password")
 async def change_password(request: WebRequest) -> ViewResult:
-    """Verify the current password, set the new one, and replace all sessions with a new one."""
+    """Verify the current password, set the new one, and replace all sessions with a new one.
+
+    A wrong password or a throttled attempt re-renders the page with "incorrect password".
+    """
     name = request.require_account().name
     services = request.services
     attempt = LoginAttempt(name, request.form["password"], request.address)

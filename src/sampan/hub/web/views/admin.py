@@ -1,4 +1,7 @@
-"""Administration pages: failures, users, storage usage and garbage collection."""
+"""Administration pages: failures, users, storage usage and garbage collection.
+
+Every view requires a hub administrator.
+"""
 
 import shutil
 from collections.abc import Sequence
@@ -23,7 +26,10 @@ PAGE_SIZE = 50
 
 
 def show(request: WebRequest, connection: Connection, collected: str = "") -> ViewResult:
-    """Render the overview, with the result of a garbage collection."""
+    """Render the overview: totals, pulls, failures, disk and storage usage.
+
+    `collected` is the result of a garbage collection.
+    """
     request.require_administrator()
     return request.render(
         "admin.html",
@@ -52,7 +58,10 @@ async def collect(request: WebRequest) -> ViewResult:
 def show_users_page(
     request: WebRequest, connection: Connection, made: Sequence[tuple[str, str]] = ()
 ) -> ViewResult:
-    """Show the accounts; `made` are the addresses and links of new invitations."""
+    """Render a page of the accounts that match `?filter=`, and the open invitations to the hub.
+
+    `made` are the addresses and links of new invitations.
+    """
     request.require_administrator()
     paging = request.parse_paging(PAGE_SIZE)
     search = request.query("filter")
@@ -70,6 +79,7 @@ def show_users_page(
 
 @rerender_on_error(show_users_page, InvalidArgument, AlreadyExists)
 async def add_user(request: WebRequest) -> ViewResult:
+    """Create the form's account, with its name in lower case, and redirect to the user list."""
     request.require_administrator()
     form = request.form
     name = request.form["name"].lower()
@@ -87,7 +97,11 @@ def _get_user(request: WebRequest, connection: Connection) -> Account:
 
 @rerender_on_error(show_users_page, Conflict, status=409)
 def change_user(request: WebRequest, connection: Connection) -> ViewResult:
-    """Promote, demote, enable, disable or (after confirmation) delete another account."""
+    """Promote, demote, enable, disable or (after confirmation) delete another account.
+
+    Asks first if webhooks or builds would stop. The caller's own account is refused with a
+    Conflict, and an unknown action raises InvalidArgument.
+    """
     account = _get_user(request, connection)
     action = request.form["action"]
     name = account.name
@@ -121,6 +135,7 @@ def show_user(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_user, InvalidArgument)
 async def set_password(request: WebRequest) -> ViewResult:
+    """Set the user's password, revoke their sessions, and redirect to their page."""
     request.require_administrator()
     account = await request.set_password(
         request.get_path_param("name"), request.form["new_password"]
@@ -129,6 +144,7 @@ async def set_password(request: WebRequest) -> ViewResult:
 
 
 def disable_two_factor(request: WebRequest, connection: Connection) -> ViewResult:
+    """Disable the user's two-factor authentication, revoke their sessions, and redirect."""
     two_factor.disable(connection, _get_user(request, connection))
     return request.redirect(f"/admin/users/{request.get_path_param('name')}", note="codes-off")
 

@@ -27,6 +27,7 @@ def _parse_day_ns(text: str) -> int:
 
 
 def _read_filter(request: WebRequest, namespace: str | None) -> AuditFilter:
+    """Build a filter from the query's `action`, `name`, `actor` and `day` (one whole UTC day)."""
     from_ns = _parse_day_ns(request.query("day"))
     return AuditFilter(
         namespace=namespace,
@@ -55,6 +56,7 @@ def _load_page(
 
 
 def show_all(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render a filtered page of the whole audit log. Administrators only."""
     request.require_administrator()
     return request.render(
         "admin_audit.html", tab="audit log", **_load_page(request, connection, None)
@@ -62,13 +64,14 @@ def show_all(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_namespace(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render a filtered page of the namespace's audit log. Owners only."""
     name = request.require_namespace_owner(connection, "name")
     render = make_owner_renderer(request, connection, name, "activity")
     return render("activity.html", **_load_page(request, connection, name))
 
 
 async def download(request: WebRequest) -> web.StreamResponse:
-    """Send all entries that match the filter, oldest first, as JSON lines."""
+    """Stream all matching entries, oldest first, as the file audit.jsonl. Administrators only."""
     request.require_administrator()
     audit_filter = _read_filter(request, None)
     last_id = 0

@@ -1,4 +1,7 @@
-"""How a repository is built: its source's address and key, rules, arguments, what triggers it."""
+"""How a repository is built: its source's address and key, rules, arguments, what triggers it.
+
+Every view requires the edit right and a linked source. Saving redirects to the settings page.
+"""
 
 from collections.abc import Mapping
 
@@ -24,7 +27,10 @@ _SETTINGS_PATH = "/builds/settings"
 
 
 def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
-    """Read the rules from the editor's rows that have a source, in order."""
+    """Read the rules from the editor's rows, in order, without validating them.
+
+    Skips rows without a source or marked for removal. Stops at the first missing row, or after 200.
+    """
     build_rules = []
     for row in range(200):
         if f"source-{row}" not in form:
@@ -45,7 +51,10 @@ def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:
-    """Render the build settings; a rejected form keeps its rules or arguments."""
+    """Render the build settings with the decrypted arguments and trigger secret.
+
+    A rejected form keeps its rules or arguments.
+    """
     visible = request.require_right(connection)
     sealer = request.services.automation.sealer
     source = sources.get(connection, visible.repository.id)
@@ -94,6 +103,7 @@ def set_arguments(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def set_poll_interval(request: WebRequest, connection: Connection) -> ViewResult:
+    """Save the form's polling interval. Raises InvalidArgument unless it is in POLL_CHOICES_S."""
     repository = _get_linked_repository(request, connection)
     text = request.form["poll"]
     sources.set_poll_interval(connection, repository.id, int(text) if text.isdecimal() else -1)
@@ -107,6 +117,7 @@ def rotate_trigger_secret(request: WebRequest, connection: Connection) -> ViewRe
 
 
 def unlink(request: WebRequest, connection: Connection) -> ViewResult:
+    """Remove the source but keep its builds, and redirect to the list of builds."""
     repository = request.require_right(connection).repository
     sources.unlink(connection, repository.id)
     return request.redirect_to_repository(repository, "/builds", "removed")

@@ -43,6 +43,7 @@ def format_duration(build: AutomatedBuild) -> str:
 
 
 def show_all(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render a page of builds with the source, its rules, and whether its holder lost access."""
     paging = request.parse_paging(BUILDS_PER_PAGE)
     visible = request.require_right(connection)
     repository_id = visible.repository.id
@@ -62,6 +63,7 @@ def show_all(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_all, InvalidArgument)
 def link(request: WebRequest, connection: Connection) -> ViewResult:
+    """Link the form's git URL as the source, and redirect to the build settings."""
     visible = request.require_right(connection)
     request.services.automation.link(connection, visible, request.caller, request.form["url"])
     return request.redirect_to_repository(visible.repository, "/builds/settings", "linked")
@@ -69,7 +71,7 @@ def link(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_all, InvalidArgument)
 def start(request: WebRequest, connection: Connection) -> ViewResult:
-    """Queue builds for the form's branch or tag."""
+    """Queue builds for the form's branch or tag; redirect to the build, or the list if several."""
     repository = request.require_right(connection).repository
     form = request.form
     build_ids = start_builds(
@@ -84,6 +86,7 @@ def start(request: WebRequest, connection: Connection) -> ViewResult:
 def _get_build(
     request: WebRequest, connection: Connection
 ) -> tuple[VisibleRepository, AutomatedBuild]:
+    """Check the edit right; return the path's repository and build. Raises BuildNotFound."""
     visible = request.require_right(connection)
     return visible, queue.get(connection, int(request.get_path_param("id")), visible.repository.id)
 
@@ -107,7 +110,11 @@ async def show(request: WebRequest) -> ViewResult:
 
 
 async def _render_result(request: WebRequest) -> str:
-    """Return the build's result as HTML, or "" while it runs. Raises LogAccessLost."""
+    """Return the build's result as HTML, or "" while it runs.
+
+    Rechecks the session and the edit right, and raises LogAccessLost if either, or the build, is
+    gone.
+    """
     try:
         _, build = await request.read(
             lambda connection: _get_build(request.revalidate(connection), connection)
@@ -125,12 +132,14 @@ async def _render_result(request: WebRequest) -> str:
 
 
 async def show_log(request: WebRequest) -> ViewResult:
+    """Return the build's log so far as plain text."""
     _, build = await request.read(partial(_get_build, request))
     text = (await request.services.automation.read_log(build.id)).decode("utf-8", "replace")
     return request.finalize(web.Response(text=text, content_type="text/plain", charset="utf-8"))
 
 
 def cancel(request: WebRequest, connection: Connection) -> ViewResult:
+    """Cancel the build and redirect to its page. Raises Conflict if it has finished."""
     visible, build = _get_build(request, connection)
     request.cancel_build(connection, build)
     return request.redirect_to_repository(visible.repository, f"/builds/{build.id}", note="")

@@ -13,6 +13,11 @@ PAGE_SIZE = 50
 
 
 async def show_packages(request: WebRequest) -> ViewResult:
+    """Render the packages and vulnerabilities of a tag's `?platform=`, by default the first.
+
+    `?filter=` matches the package or source name, ignoring case. `?faults=1` lists only vulnerable
+    packages.
+    """
     query = request.query("filter").lower()
     only_vulnerable = request.query("faults") == "1"
 
@@ -53,6 +58,7 @@ async def show_packages(request: WebRequest) -> ViewResult:
 
 
 def search(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render a page of the caller's visible images that contain the package `?q=`."""
     paging = request.parse_paging(PAGE_SIZE)
     query = request.query("q")
     images, count = find_images(connection, request.caller, query, **paging.window)

@@ -16,11 +16,16 @@ MAX_ACCOUNTS_PER_ADDRESS = 5  # accounts of one address
 
 
 async def show_forgot(request: WebRequest) -> ViewResult:
+    """Render the password reset form, prefilled from `?name=`."""
     return request.render("forgot.html", sent=False, name=request.query("name"))
 
 
 async def send_reset_link(request: WebRequest) -> ViewResult:
-    """Email a link for a new password; the response doesn't reveal whether the account exists."""
+    """Email a link for a new password; the response doesn't reveal whether the account exists.
+
+    Raises Unsupported if email is not configured, and TooManyAttempts above the client's hourly
+    limit.
+    """
     mailer = request.services.post
     login = request.form["name"].lower()
     if not mailer.is_enabled:
@@ -35,7 +40,11 @@ async def send_reset_link(request: WebRequest) -> ViewResult:
 def _compose_reset_emails(
     connection: Connection, composer: EmailComposer, login: str
 ) -> list[Email]:
-    """Create reset links and compose emails for the accounts with this name or address."""
+    """Create reset links and compose emails for the accounts with this name or address.
+
+    Considers at most MAX_ACCOUNTS_PER_ADDRESS, skipping those disabled or without an address. If
+    none remains, creates a dummy link so that timing reveals nothing.
+    """
     if "@" in login:
         accounts = users.list_by_email(connection, login)
     else:
@@ -53,7 +62,7 @@ def _compose_reset_emails(
 def _compose_reset_email(
     connection: Connection, composer: EmailComposer, account: Account
 ) -> Email:
-    """Create a reset link and compose its email; an SSO account gets a notice instead."""
+    """Create a reset link and compose its email; a passwordless SSO account gets a notice."""
     if account.password_hash is None and (account.by_ldap or account.by_oidc):
         return composer.compose_sso_password_notice(account)
     secret = links.create_for_account(connection, links.PASSWORD, account)
@@ -61,6 +70,7 @@ def _compose_reset_email(
 
 
 def show_password(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the new-password form without consuming the link. Raises LinkExpired."""
     account = links.get_account(connection, links.PASSWORD, request.get_path_param("secret"))
     return request.render(
         "new_password.html", secret=request.get_path_param("secret"), account=account
@@ -69,7 +79,7 @@ def show_password(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_password, InvalidArgument)
 async def set_password(request: WebRequest) -> ViewResult:
-    """Consume the reset link, set the password and revoke the account's sessions."""
+    """Consume the reset link, set the password, revoke the sessions, and redirect to sign-in."""
     secret = request.get_path_param("secret")
     account = await request.read(links.get_account, links.PASSWORD, secret)
     password_hash = await request.hash_password(request.form["new_password"], account.name)
@@ -78,11 +88,13 @@ async def set_password(request: WebRequest) -> ViewResult:
 
 
 def show_confirm(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the confirmation form without consuming the link. Raises LinkExpired."""
     account = links.get_account(connection, links.CONFIRM, request.get_path_param("secret"))
     return request.render("confirm.html", secret=request.get_path_param("secret"), account=account)
 
 
 def confirm(request: WebRequest, connection: Connection) -> ViewResult:
+    """Consume the link and confirm the address; redirect to the settings, or else to sign-in."""
     links.confirm_address(connection, request.get_path_param("secret"))
     return request.redirect("/settings" if request.caller.account else "/login", note="confirmed")
 

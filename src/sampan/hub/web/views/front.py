@@ -23,6 +23,7 @@ _PAGE_SIZE = 20
 
 
 async def send_favicon(request: WebRequest) -> web.StreamResponse:
+    """Redirect to the static SVG icon."""
     return request.redirect("/static/sampan.svg")
 
 
@@ -32,7 +33,10 @@ def _load_page(
     find: Callable[..., catalog.RepositoryPage],
     query: str,
 ) -> dict[str, Any]:
-    """Return the template's values for the requested page and ordering of a repository list."""
+    """Return the template's values for the requested page and ordering of a repository list.
+
+    They include each repository's last push. A missing or unknown `?sort=` means the best match.
+    """
     paging = request.parse_paging(_PAGE_SIZE)
     order = request.query("sort")
     order = order if order in catalog.ORDERINGS else catalog.BEST_MATCH
@@ -49,6 +53,11 @@ def _load_page(
 
 
 def show_home(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the landing page with the six most starred repositories, or the user's dashboard.
+
+    The dashboard lists their repositories, filtered by `?filter=`, their stars and their
+    organisations.
+    """
     if request.caller.account is None:
         repositories, _ = catalog.search(connection, request.caller, "", ordering="stars", limit=6)
         pushes = catalog.find_last_pushes(connection, repositories)
@@ -62,13 +71,17 @@ def show_home(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_search(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render a page of the visible repositories that match `?q=`."""
     return request.render(
         "explore.html", **_load_page(request, connection, catalog.search, request.query("q"))
     )
 
 
 def show_namespace(request: WebRequest, connection: Connection) -> ViewResult:
-    """Show the public page of an account or organisation."""
+    """Render an account's or organisation's page with the repositories that the caller may see.
+
+    Raises UserNotFound.
+    """
     name = request.get_path_param("name")
     role = None
     organisation = organisations.find(connection, name)
@@ -87,6 +100,10 @@ def show_namespace(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 async def switch_theme(request: WebRequest) -> ViewResult:
+    """Keep the form's theme in a cookie for a year, and redirect to the local path `next`.
+
+    An unknown theme deletes the cookie.
+    """
     is_valid = request.form["theme"] in THEMES
     request.keep(THEME_COOKIE, request.form["theme"] if is_valid else "", YEAR_S if is_valid else 0)
     return request.redirect(sanitize_redirect_path(request.form["next"]))

@@ -16,6 +16,7 @@ MAX_INVITEES = 50
 
 @rerender_on_error(show_members_page, InvalidArgument, NotFound)
 async def invite_to_organisation(request: WebRequest) -> ViewResult:
+    """Invite people to the organisation, or withdraw an invitation. Owners only."""
     organisation = await request.read(request.require_ownership)
     return await _invite_or_revoke(
         request, organisation, show_members_page, f"/u/{organisation.name}/members"
@@ -24,6 +25,7 @@ async def invite_to_organisation(request: WebRequest) -> ViewResult:
 
 @rerender_on_error(show_users_page, InvalidArgument, NotFound)
 async def invite_to_hub(request: WebRequest) -> ViewResult:
+    """Invite people to the hub, or withdraw an invitation. Administrators only."""
     request.require_administrator()
     return await _invite_or_revoke(request, None, show_users_page, "/admin/users")
 
@@ -31,7 +33,11 @@ async def invite_to_hub(request: WebRequest) -> ViewResult:
 async def _invite_or_revoke(
     request: WebRequest, organisation: Organisation | None, page: View, path: str
 ) -> ViewResult:
-    """Withdraw an invitation or invite people; `page` shows the links that weren't mailed."""
+    """Withdraw an invitation or invite the form's addresses, then redirect to `path`.
+
+    Without a mail server, renders `page` with the links instead. Addresses beyond MAX_INVITEES are
+    ignored. Raises InvalidArgument if there is none, and TooManyAttempts above the email limit.
+    """
     form = request.form
     inviter = request.caller.name
     if form["withdraw"]:
@@ -57,6 +63,7 @@ async def _invite_or_revoke(
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the invitation without accepting it. Raises NotFound if it is expired or invalid."""
     secret = request.get_path_param("secret")
     return request.render(
         "invitation.html", secret=secret, invited=invitations.find(connection, secret)
@@ -64,6 +71,7 @@ def show(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 async def accept(request: WebRequest) -> ViewResult:
+    """Accept the invitation as the signed-in user; redirect to the organisation, or else home."""
     account = request.require_account()
     secret = request.get_path_param("secret")
     name = await request.write(invitations.accept, secret, account)

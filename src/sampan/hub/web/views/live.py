@@ -34,7 +34,8 @@ async def stream_log(
 ) -> web.StreamResponse:
     """Send a page whose log grows until the build ends, or is idle after MAX_STREAM_S.
 
-    `get_result` returns the result as HTML, or "" while the build runs. It may raise LogAccessLost.
+    The log is HTML-escaped. `get_result` returns the result as HTML, or "" while the build runs. If
+    it raises LogAccessLost, the page ends without a result. HEAD gets only the headers.
     """
     before, _, rest = (rendered.text or "").partition(LOG_MARKER)
     middle, _, after = rest.partition(END_MARKER)
@@ -61,7 +62,11 @@ async def stream_log(
 async def _read_chunks(
     read: ReadLog, get_result: Callable[[], Awaitable[str]]
 ) -> AsyncIterator[tuple[str, str]]:
-    """Yield chunks of a growing log, each with the result HTML ("" while the build runs)."""
+    """Yield chunks of a growing log, each with the result HTML ("" while the build runs).
+
+    Chunks may be empty. Ends when the finished log is read completely, or when idle after
+    MAX_STREAM_S.
+    """
     decoder = codecs.getincrementaldecoder("utf-8")("replace")
     offset = 0
     deadline = asyncio.get_running_loop().time() + MAX_STREAM_S

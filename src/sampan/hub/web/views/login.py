@@ -30,6 +30,7 @@ async def send_confirmation_email(request: WebRequest, account: Account) -> None
 
 
 async def show_login(request: WebRequest) -> ViewResult:
+    """Render the sign-in form, or redirect a signed-in user to the local path `?next=`."""
     next_path = sanitize_redirect_path(request.query("next"))
     return (
         request.redirect(next_path)
@@ -39,7 +40,10 @@ async def show_login(request: WebRequest) -> ViewResult:
 
 
 async def log_in(request: WebRequest) -> ViewResult:
-    """Verify the password, then start a session or ask for a two-factor code."""
+    """Verify the password, then start a session and redirect, or ask for a two-factor code.
+
+    A failure re-renders the form with the error. Access tokens are not accepted.
+    """
     form = request.form
     services = request.services
     next_path = sanitize_redirect_path(request.form["next"])
@@ -59,14 +63,18 @@ async def log_in(request: WebRequest) -> ViewResult:
 def render_login_error(
     request: WebRequest, template: str, error: SampanError, **values: str
 ) -> ViewResult:
-    """Re-render a sign-in form with the error and a matching HTTP status."""
+    """Re-render a sign-in form with the error: 429 if throttled, 503 if unavailable, else 401."""
     status = 503 if isinstance(error, Unavailable) else 401
     request.set_error(error, status=429 if isinstance(error, TooManyAttempts) else status)
     return request.render(template, **values)
 
 
 async def submit_code(request: WebRequest) -> ViewResult:
-    """Finish a sign-in with a two-factor code."""
+    """Finish a sign-in with a two-factor code: start a session and redirect to `next`.
+
+    An expired ticket re-renders the sign-in form; a wrong or throttled code re-renders the code
+    form.
+    """
     ticket = request.form["ticket"]
     next_path = sanitize_redirect_path(request.form["next"])
     check = request.services.second_step.authenticate
@@ -83,7 +91,10 @@ async def submit_code(request: WebRequest) -> ViewResult:
 
 
 def log_out(request: WebRequest, connection: Connection) -> ViewResult:
-    """End the session, and offer OpenID Connect users to sign out at the provider too."""
+    """End the session, delete its cookie and redirect home.
+
+    An OpenID Connect user is instead offered to sign out at the provider too.
+    """
     sessions.close_session(connection, request.session_id)
     request.keep(SESSION_COOKIE, "", 0)
     if request.services.company and request.require_account().by_oidc:
@@ -92,6 +103,10 @@ def log_out(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 async def show_sign_up(request: WebRequest) -> ViewResult:
+    """Render the sign-up form, with an `?invitation=`'s address; redirect home if signed in.
+
+    Raises Denied if sign-up is closed and there is no invitation, and NotFound for an invalid one.
+    """
     if request.caller.account is not None:
         return request.redirect("/")
     secret = request.query("invitation")
@@ -101,7 +116,10 @@ async def show_sign_up(request: WebRequest) -> ViewResult:
 
 
 async def _check_sign_up_allowed(request: WebRequest, secret: str) -> str:
-    """Return the invited address, or "" without an invitation. Raises Denied, LinkExpired."""
+    """Return the invited address, or "" without an invitation.
+
+    Raises Denied if sign-up is closed and there is no invitation, and NotFound for an invalid one.
+    """
     if not secret:
         request.services.sign_ups.check_open()
         return ""
@@ -111,8 +129,9 @@ async def _check_sign_up_allowed(request: WebRequest, secret: str) -> str:
 async def sign_up(request: WebRequest) -> ViewResult:
     """Create an account and accept the invitation, if any.
 
-    Unless the account needs approval, also signs it in and requests email confirmation. Raises
-    Denied if sign-up is closed without an invitation, and TooManySignUps if rate-limited.
+    Invalid input or a taken name re-renders the form. Unless the account needs approval, also signs
+    it in and requests email confirmation. Raises Denied if sign-up is closed without an invitation,
+    and TooManySignUps if rate-limited.
     """
     form = request.form
     services = request.services

@@ -29,6 +29,10 @@ async def show_new(request: WebRequest) -> ViewResult:
 
 @rerender_on_error(show_new, InvalidArgument, AlreadyExists)
 def create(request: WebRequest, connection: Connection) -> ViewResult:
+    """Create the organisation, in lower case and with the user as its owner, and redirect to it.
+
+    Only an administrator can create `library`.
+    """
     account = request.require_account()
     name = request.form["name"].lower()
     if name == OFFICIAL_NAMESPACE and not account.is_admin:
@@ -42,7 +46,11 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
 def show_members_page(
     request: WebRequest, connection: Connection, made: Sequence[tuple[str, str]] = ()
 ) -> ViewResult:
-    """Show the members; `made` are the addresses and links of new invitations."""
+    """Render the members and teams; `made` are the addresses and links of new invitations.
+
+    Owners also see open invitations. If two-factor authentication is required, members without it
+    are marked.
+    """
     organisation, is_owner = request.require_membership(connection)
     return make_organisation_renderer(request, organisation, "members", is_owner=is_owner)(
         "members.html",
@@ -59,7 +67,10 @@ def show_members_page(
 
 @rerender_on_error(show_members_page, users.UserNotFound, organisations.MemberNotFound, Conflict)
 def set_member(request: WebRequest, connection: Connection) -> ViewResult:
-    """Add an account to the organisation, change its role, or remove it."""
+    """Add an account to the organisation, change its role, or remove it (role "none").
+
+    Owners only. Asks first if webhooks or builds would stop.
+    """
     organisation = request.require_ownership(connection)
     name = request.form["member"].lower()
     role = None if request.form["role"] == "none" else invitations.parse_role(request.form["role"])
@@ -71,6 +82,7 @@ def set_member(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_settings(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the organisation's settings with its storage usage. Owners only."""
     organisation = request.require_ownership(connection)
     usage = request.services.census.read_owner_usage(
         connection, organisation, request.services.plan
@@ -81,6 +93,7 @@ def show_settings(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def save(request: WebRequest, connection: Connection) -> ViewResult:
+    """Save the organisation's full name and default visibility, and redirect. Owners only."""
     organisation = request.require_ownership(connection)
     name = request.form["full_name"]
     is_private = request.form["visibility"] == "private"
@@ -89,7 +102,10 @@ def save(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def set_two_factor_required(request: WebRequest, connection: Connection) -> ViewResult:
-    """Set whether the organisation requires two-factor authentication."""
+    """Set whether the organisation requires two-factor authentication.
+
+    Owners only. Asks first if webhooks or builds would stop.
+    """
     organisation = request.require_ownership(connection)
     choice = request.read_handover_choice("Require two-factor authentication?")
     change_two_factor_required(

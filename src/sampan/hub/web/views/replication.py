@@ -17,6 +17,11 @@ def show(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show, SampanError)
 def add(request: WebRequest, connection: Connection) -> ViewResult:
+    """Create the form's rule, which runs as the calling administrator, and redirect to the list.
+
+    The password is stored encrypted, and a user name without one is ignored. `every` is in hours;
+    an unknown value means once.
+    """
     form = request.form
     creator = request.require_administrator().name
     secret = form["password"] and request.services.automation.sealer.seal(form["password"])
@@ -35,7 +40,7 @@ def add(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def change(request: WebRequest, connection: Connection) -> ViewResult:
-    """Start or remove the replication rule that the form names."""
+    """Remove the form's rule if `do` is "remove", otherwise make it due; redirect to the list."""
     request.require_administrator()
     action = rules.remove if request.form["do"] == "remove" else rules.schedule_now
     action(connection, request.form["name"])

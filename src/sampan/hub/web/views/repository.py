@@ -25,6 +25,7 @@ SORT_LABELS = {
 
 
 def show_overview(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the overview: the six newest tags, the tag count, pulls by day and the tag to pull."""
     visible = request.require_readable(connection)
     newest, count = tags.list_tags(connection, visible.repository.id, limit=6, attached=False)
     return make_repository_renderer(request, connection, visible, "")(
@@ -37,6 +38,11 @@ def show_overview(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_tags(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render a page of tags with their attachments, aliases and vulnerability counts.
+
+    `?filter=` and `?sort=` select and order them; `?attached=1` lists signatures and the like
+    instead of images. A page past the end shows the last page.
+    """
     requested = request.parse_paging(TAGS_PER_PAGE)
     name = request.query("filter")
     visible = request.require_readable(connection)
@@ -69,6 +75,10 @@ def show_tags(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 async def show_tag(request: WebRequest) -> ViewResult:
+    """Render a tag with its attachments, and the history and layers of one `?platform=`.
+
+    The default is the first platform.
+    """
     def load(connection: Connection) -> tuple[partial[Page], tags.ImageDetails | None]:
         visible = request.require_readable(connection)
         tag = tags.get_tag(
@@ -105,6 +115,7 @@ def _read_config(storage: StorageDriver, digest: str) -> bytes:
 
 
 def set_star(request: WebRequest, connection: Connection) -> ViewResult:
+    """Add or remove the user's star, and redirect to the repository's overview."""
     edits.set_star(
         connection, request.caller, *request.repository, starred=request.form["on"] == "yes"
     )

@@ -15,6 +15,11 @@ from sampan.hub.web.web_request import ViewResult, WebRequest, rerender_on_error
 
 
 def show_new(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the form for a new repository of the user or an organisation they own or edit.
+
+    Namespace and visibility come from a rejected form, or else `?namespace=` and the user's
+    default.
+    """
     account = request.require_account()
     memberships = organisations.list_for_account(connection, account.id)
     organisation_names = [
@@ -34,6 +39,7 @@ def show_new(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_new, InvalidArgument, AlreadyExists, Denied, NotFound)
 def create(request: WebRequest, connection: Connection) -> ViewResult:
+    """Create the form's repository, by default in the user's namespace, and redirect to it."""
     repository = edits.create(
         connection,
         request.caller,
@@ -55,6 +61,7 @@ def show_settings(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_settings, InvalidField)
 def save(request: WebRequest, connection: Connection) -> ViewResult:
+    """Save the description and overview, and redirect to the settings. Requires the edit right."""
     repository = request.require_right(connection).repository
     quotas = request.services.plan
     description = request.form["description"]
@@ -67,6 +74,10 @@ def save(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_settings, PrivateQuotaExceeded, field="visibility", status=409)
 def set_visibility(request: WebRequest, connection: Connection) -> ViewResult:
+    """Make the repository public or private, and redirect.
+
+    Requires the edit right. Raises InvalidArgument for any other value.
+    """
     repository = request.require_right(connection).repository
     visibility = request.form["visibility"]
     if visibility not in {"public", "private"}:
@@ -79,6 +90,7 @@ def set_visibility(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_settings, InvalidField, AlreadyExists)
 def rename(request: WebRequest, connection: Connection) -> ViewResult:
+    """Rename the repository and redirect to its new settings page. Requires the delete right."""
     request.require_right(connection, Right.DELETE)
     repository = moves.rename(
         connection, request.caller, *request.repository, to=request.form["name"]
@@ -88,6 +100,7 @@ def rename(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_settings, NotFound, AlreadyExists, Denied, field="owner")
 def transfer(request: WebRequest, connection: Connection) -> ViewResult:
+    """Transfer the repository to the form's owner and redirect. Requires the delete right."""
     request.require_right(connection, Right.DELETE)
     to = request.form["owner"].lower()
     quotas = request.services.plan
@@ -112,7 +125,11 @@ async def remove(request: WebRequest) -> ViewResult:
 
 
 async def remove_tags(request: WebRequest) -> ViewResult:
-    """Remove the form's tags if `sure` is set; otherwise ask first."""
+    """Remove the form's tags if `sure` is "yes"; otherwise render a confirmation page.
+
+    The tags are the `tag` fields plus the words in `all`; raises InvalidArgument if there are none.
+    Redirects to the tag list with the same query.
+    """
     selected = [
         tag for tag in (await request.request.post()).getall("tag", []) if isinstance(tag, str)
     ]

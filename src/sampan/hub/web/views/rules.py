@@ -19,7 +19,8 @@ _NO_PREVIEW = {"decisions": None, "seen_rule": "", "fitting": None}
 def _read_rule(form: FormFields) -> tuple[RetentionRule | None, str]:
     """Return the form's rule (None: remove it), and a token if it needs a preview first.
 
-    The preview page puts the token into its form. Raises BadTagRule, BadTagPattern.
+    The token is the rule's JSON, which the preview page puts into its form as `seen`. It is "" only
+    for a removal, or for saving the rule that was seen. Raises BadTagRule, BadTagPattern.
     """
     if form["action"] == "remove":
         return None, ""
@@ -37,7 +38,10 @@ def _read_rule(form: FormFields) -> tuple[RetentionRule | None, str]:
 
 
 def _fill_form(request: WebRequest, rule: RetentionRule | None) -> dict[str, str]:
-    """Return the fields for a rule's form: as they were just sent, or else the stored rule's."""
+    """Return the fields for a rule's form: as they were just sent, or else the stored rule's.
+
+    A submitted form for immutable tags is ignored.
+    """
     submitted = FormFields() if "immutable" in request.form else request.form
     if submitted or rule is None:
         return submitted
@@ -46,6 +50,7 @@ def _fill_form(request: WebRequest, rule: RetentionRule | None) -> dict[str, str
 
 
 def show(request: WebRequest, connection: Connection, **preview: Any) -> ViewResult:
+    """Render the immutable tags and the own or inherited retention rule, with any `preview`."""
     visible = request.require_right(connection)
     repository = visible.repository
     explicit = rules.read_retention(connection, repository.id)
@@ -63,7 +68,10 @@ def show(request: WebRequest, connection: Connection, **preview: Any) -> ViewRes
 
 @rerender_on_error(show, InvalidArgument, field="immutable")
 def save_immutable(request: WebRequest, connection: Connection) -> ViewResult:
-    """Save the patterns of immutable tags, after showing once which tags they match."""
+    """Save the patterns of immutable tags, after showing once which tags they match.
+
+    Clearing them needs no preview.
+    """
     repository = request.require_right(connection).repository
     patterns = request.form["immutable"].split()
     if patterns and request.form["seen"] != " ".join(patterns):
@@ -89,6 +97,7 @@ def save_retention(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_namespace(request: WebRequest, connection: Connection, **preview: Any) -> ViewResult:
+    """Render the namespace's retention rule, with any `preview`. Owners only."""
     name = request.require_namespace_owner(connection, "name")
     rule = rules.read_namespace_retention(connection, name)
     return make_owner_renderer(request, connection, name, "rules")(

@@ -17,6 +17,7 @@ ROLE_LABELS = {
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the repository's collaborators and team roles. Requires the edit right."""
     visible = request.require_right(connection)
     repository = visible.repository
     return make_repository_renderer(request, connection, visible, "/collaborators")(
@@ -49,7 +50,7 @@ def set_team(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def _parse_role(text: str) -> Role | None:
-    """Parse a role; "none" gives None, which removes the role."""
+    """Parse a role; "none" gives None, which removes the role. Raises InvalidArgument."""
     if text == "none":
         return None
     try:

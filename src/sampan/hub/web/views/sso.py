@@ -59,7 +59,10 @@ class OidcViews:
     async def _redirect_to_provider(
         self, request: WebRequest, *, next_path: str, account_id: int = 0, name: str = ""
     ) -> ViewResult:
-        """Send the browser to the OIDC provider, keeping the sign-in's state in a cookie."""
+        """Send the browser to the OIDC provider, keeping the sign-in's state in a cookie.
+
+        If the provider is unavailable, renders the sign-in form with the error.
+        """
         redirect_uri = request.base_url + CALLBACK_PATH
         try:
             url, state = await self._provider.begin_login(
@@ -85,7 +88,11 @@ class OidcViews:
         return state
 
     async def handle_callback(self, request: WebRequest) -> ViewResult:
-        """Handle the return from the OIDC provider: sign the person in, or link the account."""
+        """Handle the return from the OIDC provider: sign the person in, or link the account.
+
+        Always deletes the state cookie. A taken or invalid account name renders a form that asks
+        for another. Other errors render the sign-in form, or are raised if the user is signed in.
+        """
         redirect_uri = request.base_url + CALLBACK_PATH
         next_path = "/"
         request.keep(STATE_COOKIE, "", 0)
@@ -123,7 +130,11 @@ class OidcViews:
             store_refresh_token(connection, self._rules, account, sealed)
 
     async def _link(self, request: WebRequest, state: OidcState, login: LoginResult) -> ViewResult:
-        """Link the signed-in account to the company's identity, and update its teams."""
+        """Link the signed-in account to the provider's identity, and redirect to its settings.
+
+        Also stores the refresh token and updates the teams. Raises SsoLoginFailed if another
+        account began the sign-in.
+        """
         account = request.require_account()
         if account.id != state.account_id:
             raise SsoLoginFailed("a different user has signed in since then")
@@ -137,7 +148,11 @@ class OidcViews:
         return request.redirect("/settings/codes", note="linked-company")
 
     async def change_link(self, request: WebRequest) -> ViewResult:
-        """Unlink the account from the provider, or send the browser there to link it."""
+        """Unlink the account from the provider, or send the browser there to link it.
+
+        Unlinking writes an audit entry, and raises Conflict if the account has no other way to sign
+        in.
+        """
         account = request.require_account()
         if request.form["action"] != "unlink":
             return await self._redirect_to_provider(
@@ -154,7 +169,7 @@ class OidcViews:
         return request.redirect("/settings/codes", note="saved")
 
     async def offer_logout(self, request: WebRequest) -> ViewResult:
-        """Offer to sign out at the provider too, after signing out here."""
+        """Offer to sign out at the provider too; redirect home if no logout URL is available."""
         try:
             url = await self._provider.get_logout_url(request.base_url + "/")
         except SampanError:
@@ -164,7 +179,12 @@ class OidcViews:
         return request.render("signed_out.html", url=url)
 
     async def handle_backchannel_logout(self, request: WebRequest) -> ViewResult:
-        """Revoke the sessions that the provider's back-channel logout token names."""
+        """Revoke the sessions that the provider's back-channel logout token names.
+
+        With a subject, these are all of that account's sessions; otherwise only those of the
+        provider's session. Responds with 200, or with 400 and `{"error"}` if the token cannot be
+        verified.
+        """
         form = await request.request.post()
         try:
             claims = await self._provider.verify_logout_token(str(form.get("logout_token", "")))

@@ -1,4 +1,7 @@
-"""Teams of an organisation: list, one team's members and repositories."""
+"""Teams of an organisation: list, one team's members and repositories.
+
+Members can view these pages; changes require ownership and end in a redirect.
+"""
 
 from sqlalchemy import Connection
 
@@ -24,6 +27,7 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the team's members, and its roles on the repositories that the caller may see."""
     organisation, is_owner = request.require_membership(connection)
     team = teams.get(connection, organisation, request.get_path_param("team"))
     roles = teams.list_roles_of_team(connection, team)

@@ -23,7 +23,10 @@ SCOPE_LABELS = {
 
 
 def _compute_expiry_ns(days: str) -> int | None:
-    """Return when a token that lasts `days` from now expires, or None for "" (never)."""
+    """Return when a token that lasts `days` from now expires, or None for "" (never).
+
+    Raises InvalidArgument unless `days` is in LIFETIME_LABELS.
+    """
     if days not in LIFETIME_LABELS:
         raise InvalidArgument("choose when the token expires")
     return time.time_ns() + int(days) * DAY_NS if days else None
@@ -37,7 +40,7 @@ def _parse_scope(text: str) -> TokenScope:
 
 
 def show(request: WebRequest, connection: Connection, new_token: str = "") -> ViewResult:
-    """Render the user's access tokens; `new_token` is a value that no later page shows."""
+    """Render the user's newest 500 tokens; `new_token` is a value that no later page shows."""
     tokens, _, _ = access_tokens.list_tokens(connection, request.require_account().id, limit=500)
     render = partial(
         request.render, now_ns=time.time_ns(), scopes=SCOPE_LABELS, lives=LIFETIME_LABELS
@@ -60,7 +63,11 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def set_enabled(request: WebRequest, connection: Connection) -> ViewResult:
-    """Enable or disable a personal token. Disabling also disables the tokens it created."""
+    """Enable or disable a personal token.
+
+    Disabling also disables the tokens it created. Disabling an admin token shows a warning that its
+    organisation tokens remain valid.
+    """
     enabled = request.form["on"] == "yes"
     token = access_tokens.edit(
         connection, request.require_account().id, request.get_path_param("id"), is_active=enabled
@@ -71,7 +78,10 @@ def set_enabled(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def remove(request: WebRequest, connection: Connection) -> ViewResult:
-    """Revoke a personal token and the tokens it created."""
+    """Revoke a personal token and the tokens it created.
+
+    For an admin token, shows a warning that its organisation tokens remain valid.
+    """
     token = access_tokens.get(
         connection, request.require_account().id, request.get_path_param("id")
     )
@@ -98,7 +108,11 @@ def show_organisation_tokens(
 
 @rerender_on_error(show_organisation_tokens, InvalidArgument)
 def create_organisation_token(request: WebRequest, connection: Connection) -> ViewResult:
-    """Create an organisation access token and show its value once."""
+    """Create an organisation access token and show its value once.
+
+    It covers all repositories unless the form names some, which get the organisation's prefix if
+    they have no slash. Any scope but write means read.
+    """
     organisation = request.require_ownership(connection)
     form = request.form
     names = form["repositories"].split() or ["*"]

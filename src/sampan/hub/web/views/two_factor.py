@@ -27,7 +27,7 @@ def make_qr_code(secret: str, *, name: str, host: str) -> str:
 def show(
     request: WebRequest, connection: Connection, recovery_codes: Sequence[str] = ()
 ) -> ViewResult:
-    """Render the settings, with any new `recovery_codes`."""
+    """Render the settings with the number of unused recovery codes, and any new ones."""
     remaining = two_factor.count_recovery_codes(connection, request.require_account().id)
     return request.render("codes.html", tab="codes", left=remaining, made=recovery_codes, secret="")
 

@@ -20,7 +20,10 @@ DELIVERIES_PER_PAGE = 20
 def show_all(
     request: WebRequest, connection: Connection, created: Webhook | None = None, secret: str = ""
 ) -> ViewResult:
-    """Render the repository's webhooks, with the `secret` of one that was just `created`."""
+    """Render the webhooks, each with its last delivery and whether its holder may still act.
+
+    Also shows the `secret` of one that was just `created`.
+    """
     visible = request.require_right(connection)
     webhooks = hooks.list_webhooks(connection, visible.repository.id)
     latest = [
@@ -42,6 +45,7 @@ def show_all(
 
 @rerender_on_error(show_all, InvalidArgument, AlreadyExists, Conflict)
 def create(request: WebRequest, connection: Connection) -> ViewResult:
+    """Create the form's webhook, and render the list with its secret."""
     visible = request.require_right(connection)
     webhook, secret = hooks.create(
         connection,
@@ -56,6 +60,7 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def _get_webhook(request: WebRequest, connection: Connection) -> tuple[VisibleRepository, Webhook]:
+    """Check the edit right; return the path's repository and webhook. Raises WebhookNotFound."""
     visible = request.require_right(connection)
     text = request.get_path_param("id")
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
@@ -93,18 +98,21 @@ def set_enabled(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def rotate_secret(request: WebRequest, connection: Connection) -> ViewResult:
+    """Replace the webhook's secret, and render its page with the new secret."""
     _, webhook = _get_webhook(request, connection)
     secret = hooks.rotate_secret(connection, webhook, request.services.automation.sealer)
     return show(request, connection, secret)
 
 
 def remove(request: WebRequest, connection: Connection) -> ViewResult:
+    """Delete the webhook with its deliveries, and redirect to the list."""
     visible, webhook = _get_webhook(request, connection)
     hooks.remove(connection, webhook)
     return request.redirect_to_repository(visible.repository, "/webhooks", "removed")
 
 
 def send_test(request: WebRequest, connection: Connection) -> ViewResult:
+    """Queue a test delivery, wake the dispatcher, and redirect to the delivery's page."""
     visible, webhook = _get_webhook(request, connection)
     base_url = request.services.automation.config.url
     delivery_id = deliveries.enqueue_test(connection, webhook, request.caller.name, base_url)
@@ -115,6 +123,7 @@ def send_test(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_delivery(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render one delivery with its attempts and its indented JSON payload."""
     visible, webhook = _get_webhook(request, connection)
     delivery = deliveries.get(connection, webhook.id, request.get_path_param("delivery"))
     return make_repository_renderer(request, connection, visible, "/webhooks")(
@@ -127,6 +136,7 @@ def show_delivery(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def replay(request: WebRequest, connection: Connection) -> ViewResult:
+    """Queue the same payload again, wake the dispatcher, and redirect to the new delivery."""
     visible, webhook = _get_webhook(request, connection)
     delivery_id = deliveries.replay(
         connection, deliveries.get(connection, webhook.id, request.get_path_param("delivery"))
