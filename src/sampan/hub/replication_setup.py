@@ -22,6 +22,7 @@ def make_replication_runner(
     A wildcard address is replaced by loopback. Loads or creates the sealing key, and takes proxies
     from the environment.
     """
+
     def make_token(account: str, repository: str, actions: str) -> str:
         grant = Grant(REPOSITORY, repository, tuple(actions.split(",")))
         return signer.sign_registry_token(account, SERVICE, [grant], ttl_s=REPLICATION_TOKEN_TTL_S)

@@ -294,6 +294,7 @@ def _try_parse_digest(digest: str) -> Digest | None:
 
 def _read_media_type(data: bytes) -> str | None:
     """Return a JSON document's `mediaType`, or None if it has none or is invalid."""
+
     class Typed(msgspec.Struct):
         mediaType: str = ""
 

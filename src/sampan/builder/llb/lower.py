@@ -197,6 +197,7 @@ class LlbLowering(Collaborator, kw_only=True):
         self, op: DiffOp, inputs: Sequence[Vertex], description: OpDescription
     ) -> Vertex:
         """Return the vertex of a diff; a missing lower or upper input is the empty state."""
+
         def resolve_input(diff_input: DiffInput | None) -> Vertex:
             if diff_input is None or diff_input.input < 0:
                 return self._make_scratch()

@@ -160,6 +160,7 @@ def _get_run(context: Context, method: str, choice: RunSelector) -> JobRun:
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     """Print a job, or with --run one of its runs, as JSON; return 1 if it is not found."""
+
     def get(name: str) -> object:
         if flags.is_set("run"):
             return _get_run(context, "InspectRun", RunSelector(name, flags.get_text("run")))

@@ -102,6 +102,7 @@ def _merge_dependencies(base: Any, override: Any, path: KeyPath) -> Any:
 
 def _merge_build(base: Any, override: Any, path: KeyPath) -> Any:
     """Merge two `build` values; a string stands for its `context`."""
+
     def to_long_form(value: Any) -> Any:
         return {"context": value} if isinstance(value, str) else value or {}
 

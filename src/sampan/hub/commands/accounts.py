@@ -266,6 +266,7 @@ def _list_users(args: argparse.Namespace, database: HubDatabase) -> None:
 
 def _list_organisations(args: argparse.Namespace, database: HubDatabase) -> None:
     """Print all organisations, each with its members as "name=role,..."."""
+
     def load_rows(connection: Connection) -> list[tuple[str, str]]:
         rows = []
         for organisation in organisations.list_organisations(connection):

@@ -89,6 +89,7 @@ def make_dispatcher_routes(dispatcher: NodeDispatcher, broker: LogBroker) -> lis
     Managers may read logs, list sessions and wait for barriers. Reading logs raises
     NodeNotConnected if the node has no session here.
     """
+
     async def serve_session(call: PeerCall) -> web.StreamResponse:
         hello = await call.read_body(Hello)
         async with aclosing(

@@ -64,6 +64,7 @@ def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
 
     With --force, a missing network counts as removed.
     """
+
     def remove(name: str) -> object:
         try:
             return context.client.delete(network_path(name))

@@ -43,6 +43,7 @@ def _set_role(client: Client, name: str, role: str) -> bool:
 
 def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
     """Make each node a manager and print the outcome; return 1 if any update fails."""
+
     def promote(name: str) -> str:
         if _set_role(context.client, name, "manager"):
             return f"Node {name} promoted to a manager in the swarm."
@@ -53,6 +54,7 @@ def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
 
 def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
     """Make each node a worker and print the outcome; return 1 if any update fails."""
+
     def demote(name: str) -> str:
         if _set_role(context.client, name, "worker"):
             return f"Manager {name} demoted in the swarm."

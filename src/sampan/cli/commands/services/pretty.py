@@ -252,6 +252,7 @@ def _format_health(health: Document | None) -> str:
 
 def run_service_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     """Print services with their defaults, as JSON or with --pretty as text; return the status."""
+
     def get(name: str) -> Any:
         if (
             service := context.client.find(service_path(name), [("insertDefaults", "true")])

@@ -79,6 +79,7 @@ async def show_tag(request: WebRequest) -> ViewResult:
 
     The default is the first platform.
     """
+
     def load(connection: Connection) -> tuple[partial[Page], tags.ImageDetails | None]:
         visible = request.require_readable(connection)
         tag = tags.get_tag(
