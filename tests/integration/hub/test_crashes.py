@@ -16,7 +16,7 @@ class Pusher(threading.Thread):
     """Pushes images until the hub is gone; knows what the hub has acknowledged."""
 
     def __init__(self, hub, number):
-        super().__init__(kind=f"team/app{number}")
+        super().__init__(name=f"team/app{number}")
         self._hub = hub
         self.first = threading.Event()
         self.digests = {}  # of blobs and manifests, by their paths
