@@ -73,8 +73,12 @@ class ProxiedSite(Site):
 
     def begin(self):
         self.release("1")
+        # Traefik lists the containers before it subscribes to events. It would never route to a
+        # container that becomes healthy in between.
+        self.compose("up", "-d", "--wait", "web")
         self.compose("up", "-d")
-        assert eventually(lambda: set(self.ask()) == {"1"}, 90), self.compose("logs").stdout
+        is_served = eventually(lambda: set(self.ask()) == {"1"}, 90)
+        assert is_served, f"{self.ask()}\n{self.compose('logs').stdout}"
 
 
 @contextmanager

@@ -33,6 +33,8 @@ def test_a_site_answers_after_a_pause_in_which_another_container_started(file_en
         "--providers.providersthrottleduration=0",
     )
     address = engine.docker("port", "traefik", "80").stdout.strip()
+    # Traefik misses what happens between its first list of containers and its subscription.
+    eventually(lambda: engine.call("GET", "/info")["NEventsListener"])
     start_site("site", "--health-cmd", "true", "--health-interval", "500ms")
     with closing(engine.http()) as backup:
         backup.request("POST", f"/backups/pause?id={engine.inspect('site')['Id']}")
