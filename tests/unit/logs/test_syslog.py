@@ -44,6 +44,7 @@ def test_facilities(text, number):
         ("rfc5424", rf"<30>1 {NEW}{ZONE} {HOST} tag {PID} tag - hello\n"),
         ("rfc5424micro", rf"<30>1 {NEW}\.\d{{6}}{ZONE} {HOST} tag {PID} tag - hello\n"),
     ],
+    ids=["default", "rfc3164", "rfc5424", "rfc5424micro"],
 )
 def test_message_formats_match_docker(start, datagrams, tmp_path, form, pattern):
     receiver = datagrams(tmp_path / "s")

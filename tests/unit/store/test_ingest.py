@@ -63,7 +63,11 @@ def test_try_write_refuses_instead_of_blocking(ingest):
     ingest.discard()
 
 
-@pytest.mark.parametrize("data", [b"garbage" * 1000, gzip.compress(b"x" * 9000), b"\x1f\x8b\x08xx"])
+@pytest.mark.parametrize(
+    "data",
+    [b"garbage" * 1000, gzip.compress(b"x" * 9000), b"\x1f\x8b\x08xx"],
+    ids=["garbage", "not-a-tar", "damaged-gzip"],
+)
 def test_bad_layers_leave_nothing(ingest, data):
     with pytest.raises((InvalidArgument, DataLoss)):
         ingest_whole(ingest, data)

@@ -72,7 +72,11 @@ def test_path_traversal_in_a_member_stops_at_the_root(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.parametrize("data", [b"garbage\n", FILES[:700], gzip.compress(FILES)[:90]])
+@pytest.mark.parametrize(
+    "data",
+    [b"garbage\n", FILES[:700], gzip.compress(FILES)[:90]],
+    ids=["garbage", "truncated-tar", "truncated-gzip"],
+)
 def test_damaged_archive(data, tmp_path):
     with pytest.raises(SampanError):
         read_context(io.BytesIO(data), tmp_path)

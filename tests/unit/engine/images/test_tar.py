@@ -78,6 +78,17 @@ def test_import_with_a_message_and_changes_that_see_each_other(engine):
         (make_tar(FILES), {"changes": ["NOSUCH x"]}),
         (make_tar(FILES), {"changes": ["EXPOSE nan"]}),
     ],
+    ids=[
+        "garbage",
+        "truncated-tar",
+        "truncated-gzip",
+        "bad-repository",
+        "bad-tag",
+        "digest",
+        "run-instruction",
+        "unknown-instruction",
+        "bad-port",
+    ],
 )
 def test_bad_imports_leave_nothing(engine, data, options):
     with pytest.raises(SampanError):

@@ -40,6 +40,7 @@ def test_ipc_that_is_shared_already_may_be_shared_again():
         ({"PidMode": "container:gone"}, "join PID namespace: No such container: gone"),
         ({"IpcMode": "container:private"}, f"container {PRIVATE.id}: non-shareable IPC"),
     ],
+    ids=["pid-stopped", "ipc-stopped", "pid-missing", "ipc-private"],
 )
 def test_unjoinable_namespaces_are_reported_with_docker_messages(host, text):
     with pytest.raises(CannotJoin, match=text):
