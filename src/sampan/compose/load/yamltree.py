@@ -42,7 +42,7 @@ def _find_libyaml() -> Any:
     return None
 
 
-class _PythonParser(Reader, Scanner, Parser, Composer):  # type: ignore[misc]
+class _PythonParser(Reader, Scanner, Parser, Composer):  # type: ignore[misc]  # PyYAML has no types
     """PyYAML's own parser, for installations without libyaml."""
 
     def __init__(self, text: str) -> None:
