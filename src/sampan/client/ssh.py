@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from sampan.client.errors import BadHost, ConnectFailed
 from sampan.client.exchange import SocketStream
-from sampan.client.ssh_tunnel import SshTunnel, run_ssh_control
+from sampan.client.ssh_tunnel import SshTunnel, run_ssh_control, stop_ssh
 
 # The remote login shell may be any shell. `exec` leaves one process, which exits on disconnect.
 _REMOTE_COMMAND = (
@@ -185,6 +185,4 @@ class SshStream(SocketStream):
         """Close the socket, release the login slot and terminate the ssh process."""
         self._release_login_slot()
         self._socket.close()
-        if self._process.poll() is None:
-            self._process.terminate()
-            self._process.wait()
+        stop_ssh(self._process)

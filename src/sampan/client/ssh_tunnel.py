@@ -26,6 +26,7 @@ _FIND_HOST_SCRIPT = (
 )
 _PING_REQUEST = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n"
 _CLEANUP_SCRIPT = 'read -r _; ssh -F /dev/null -S "$1/control" -O exit engine; rm -rf -- "$1"'
+_STOP_TIMEOUT_S = 0.5
 _SPARE_CONNECTIONS = 4  # as many as Compose uses at once to inspect a project
 _MAX_TEMP_DIR_BYTES = 50  # a socket's path has about 100 bytes, and ssh needs some of them
 
@@ -125,8 +126,7 @@ class SshTunnel:
     def close(self) -> None:
         """Terminate the login, and wait until its temporary directory is removed."""
         self._close_spare()
-        self._login.terminate()
-        self._login.wait()
+        stop_ssh(self._login)
         for pipe in (self._login.stdin, self._login.stdout):
             assert pipe is not None
             pipe.close()
@@ -142,6 +142,20 @@ def _is_open(spare: _socket.socket) -> bool:
     except OSError:
         return False
     return False
+
+
+def stop_ssh(process: subprocess.Popen[bytes]) -> None:
+    """Terminate an ssh process and wait for it; kill it if it still runs after half a second.
+
+    ssh in OpenSSH 9.2 misses a signal that arrives just before it waits for input. That is likely
+    here, because closing a connection wakes ssh just before the signal is sent.
+    """
+    process.terminate()
+    try:
+        process.wait(_STOP_TIMEOUT_S)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
 
 
 def run_ssh_control(*command: str) -> bool:

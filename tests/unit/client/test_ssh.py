@@ -1,9 +1,13 @@
 """`ssh://` addresses, and a connection that is a program's input and output."""
 
+import os
+from pathlib import Path
+
 import pytest
 
 from sampan.client.errors import BadHost, ConnectFailed
 from sampan.client.ssh import SshStream, parse_address
+from sampan.client.ssh_tunnel import SshTunnel
 from sampan.client.transport import EngineAddress
 
 
@@ -38,3 +42,26 @@ def test_a_failing_or_missing_ssh_program_is_reported():
     stream.close()
     with pytest.raises(ConnectFailed, match="ssh: No such file"):
         SshStream("ssh://x", ("/nonexistent/ssh",))
+
+
+def test_closing_a_stream_kills_an_ssh_that_misses_sigterm():
+    stream = SshStream("ssh://x", ("sh", "-c", "trap '' TERM; echo $$; exec sleep 1000"))
+    pid = int(stream.recv(100))
+    stream.close()
+    assert not Path(f"/proc/{pid}").exists()
+
+
+def test_closing_a_tunnel_kills_an_ssh_that_misses_sigterm(tmp_path, monkeypatch):
+    ssh = tmp_path / "ssh"
+    ssh.write_text(
+        "#!/bin/sh\n"
+        '[ "$1" = -F ] && exit 1\n'  # a control command
+        f"trap '' TERM; echo $$ >{tmp_path}/pid; echo engine at tcp://far; exec sleep 1000\n"
+    )
+    ssh.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    tunnel = SshTunnel("ssh://x", ("x",), "")
+    assert not tunnel.forward()
+    tunnel.close()
+    pid = int((tmp_path / "pid").read_text())
+    assert not Path(f"/proc/{pid}").exists()
