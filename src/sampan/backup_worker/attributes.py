@@ -8,7 +8,10 @@ from pathlib import Path
 
 
 def read_attributes(path: Path) -> dict[str, bytes]:
-    """Return an entry's extended attributes; {} if the file system doesn't support them."""
+    """Return an entry's extended attributes, without following symlinks.
+
+    Returns {} if the file system doesn't support them, or one is removed while they are read.
+    """
     try:
         keys = os.listxattr(path, follow_symlinks=False)
         return {key: os.getxattr(path, key, follow_symlinks=False) for key in keys}

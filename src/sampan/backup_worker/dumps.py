@@ -90,7 +90,7 @@ _PIPEFAIL_WRAPPER = """script={}
 if (set -o pipefail) 2>/dev/null; then set -o pipefail
 elif command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail -c "$script"; fi
 eval "$script" """
-# A command without lists, groups, substitutions, comments or here-documents.
+# A shell command without lists, groups, substitutions, comments or here-documents.
 _SIMPLE_COMMAND = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\`(])*"|>&|>(?![|&])|[^|&;>(){}`#'"\\\n])+"""
 _SIGPIPE_STATUS = 128 + signal.SIGPIPE
 _SIGPIPE_HINT = (

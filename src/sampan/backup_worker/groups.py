@@ -38,8 +38,9 @@ def measure_source(
 ) -> SavedTree:
     """Scan a source and return it as a tree with its size.
 
-    Sets `source.lack` if the source is so large that it needs an explicit --include or --exclude.
-    The scan stops at that limit unless `full_scan` is set.
+    Sets `source.error` if a host path that needs an explicit --include or --exclude exceeds
+    `MAX_IMPLICIT_SOURCE_BYTES`. The scan stops at that limit unless `full_scan` is set. Volumes and
+    sources with `has_no_size_limit` are exempt.
     """
     tree = SavedTree(
         path=source.path,
@@ -63,8 +64,8 @@ def plan_index(
     """Scan the sources and return an index with a backup's trees and groups, but no snapshots.
 
     The index also gets aliases, parent directories, swarm services, server settings and a group for
-    the engine's files. Skips the sources that are left out or can't be saved. Sets `source.lack` on
-    those that are too large.
+    the engine's files. Skips the sources that are left out or can't be saved. Sets `source.error`
+    on those that are too large.
     """
     index = BackupIndex(version=FORMAT_VERSION, groups=[])
     trees = []
@@ -128,8 +129,9 @@ def _rank_name(name: str) -> tuple[bool, bool, str]:
 def _merge_groups(index: BackupIndex, engine: EngineData) -> list[SavedGroup]:
     """Group each tree with the projects or containers that write to it, or with one reader.
 
-    Owners that write to the same tree share a group, and a project's volume joins its project.
-    Every container becomes a member of a group, even of one without trees.
+    Owners that write to the same tree share a group, and a project's volume joins its project. Any
+    other tree is a group of its own. Every container becomes a member of a group, even of one
+    without trees.
     """
     merged_into: dict[str, str] = {}  # union-find: group name -> the group it was merged into
 

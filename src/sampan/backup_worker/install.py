@@ -41,7 +41,10 @@ _REPLACED_DIR_PREFIX = ".sampan-"  # followed by `replaced-TIME`
 
 
 def list_internal_entries(directory: Path) -> list[str]:
-    """Return the paths in a directory that belong to the file system or to a restore."""
+    """Return the paths in a directory that belong to the file system or to a restore.
+
+    These are `lost+found`, even if it is missing, and the staging and replaced-content directories.
+    """
     entries = [
         directory / "lost+found",
         *directory.glob(f"{STAGE_PREFIX}*"),
@@ -56,6 +59,7 @@ def is_empty_directory(directory: Path) -> bool:
 
 
 def make_overwrite_error(name: str) -> Conflict:
+    """Return the error "NAME exists", with a hint to use --replace or --as."""
     return Conflict(f"{name} exists", hint="overwrite it with --replace, or use --as NAME")
 
 
@@ -175,7 +179,8 @@ def shorten_to_missing(root: Path, parts: Sequence[str]) -> Sequence[str]:
 def preserve_excluded(tree: SavedTree, replaced: Path, target: Path, suffix: str = "") -> None:
     """Move excluded files from the `replaced` content into `target`, unless they exist there.
 
-    `suffix` is the path of both directories within the tree.
+    `suffix` is the path of both directories within the tree. Creates missing parent directories,
+    and skips files that are missing or behind a symlink.
     """
     excluded = [path.removeprefix(suffix) for path in tree.excluded if is_within(path, [suffix])]
     if tree.patterns and not replaced.is_symlink():

@@ -168,7 +168,10 @@ class BackupJob:
         self._outcome = writer.save()
 
     def _plan(self) -> None:
-        """Send what a backup would save, for `--dry-run`."""
+        """Send what a backup would save, for `--dry-run`.
+
+        Raises InvalidArgument for bad settings.
+        """
         settings = self._read_settings()
         engine = fetch_engine_data(self._client)
         check_paths(settings, self._request.settings, engine)
@@ -179,7 +182,10 @@ class BackupJob:
         )
 
     def _recall(self) -> None:
-        """Set the outcome to this engine's last saved data and last complete backup."""
+        """Set the outcome to this engine's last saved data and last complete backup.
+
+        Reads both from the repository, and omits incomplete trees. Does nothing without a backup.
+        """
         session = self._open_session()
         backups = select_backups(session.restic.list_snapshots())
         backups = [backup for backup in backups if backup.hostname == session.restic.host]
@@ -300,7 +306,10 @@ def _exit_with_daemon() -> None:
 
 
 def main(kind: str, directory: str, socket: str) -> None:
-    """Read the request from stdin, run the job, and send its outcome."""
+    """Read the request from stdin, run the job, and send its outcome.
+
+    Kills the process group if the daemon exits first.
+    """
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=model.BackupRequest)
     threading.Thread(target=_exit_with_daemon, daemon=True).start()
     client = Client(EngineAddress(f"unix://{socket}"))

@@ -46,6 +46,7 @@ def _locate_changed(changes: SavedChanges, tree: SavedTree) -> str:
 
 
 def _parse_listings(content: bytes) -> DirectoryListings:
+    """Decode the content of names.json."""
     return {suffix: set(listings) for suffix, listings in json.loads(content).items()}
 
 

@@ -9,7 +9,7 @@ from sampan.engine.backups.model import BackupState
 from sampan.engine.backups.sources import PROJECT
 from sampan.errors import NotFound
 
-_ROWS_PER_MESSAGE = 1000  # in one message
+_ROWS_PER_MESSAGE = 1000  # rows of a file listing
 
 
 def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:

@@ -65,9 +65,11 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
     entries: int = 0
     size_bytes: int = 0
     disk_bytes: int = 0
+    # A signature of all entries' metadata, which detects changes; None if the scan failed.
     sign: int | None = None
     has_data: bool | None = None
     disk: str = ""  # the mount point of its file system
+    # The error that made the tree incomplete or inconsistent, or "".
     flaw: str = ""
 
     @property
@@ -127,7 +129,9 @@ class SavedGroup(Struct, kw_only=True):
 class SavedServer(Struct, kw_only=True):
     """The saved engine's security settings, and the file names in its domains directory."""
 
+    # The security settings of daemon.json, by key.
     guards: dict[str, str] = {}
+    # The path of the domains directory.
     domains_folder: str = ""
     site_files: list[str] = []
 

@@ -281,6 +281,7 @@ class Restic:
         return snapshots
 
     def _resolve_id(self, snapshot: str) -> str:
+        """Return a snapshot's current ID as last listed; an unknown ID is returned unchanged."""
         return self._current_ids.get(snapshot, snapshot)
 
     def save_paths(
@@ -366,7 +367,10 @@ class Restic:
         return result
 
     def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
-        """Yield the content of a file in a snapshot; `name` has no leading slash."""
+        """Yield the content of a file in a snapshot; `name` has no leading slash.
+
+        Iteration raises ResticFailed if restic fails.
+        """
         return self._stream(["dump", "--no-lock", self._resolve_id(snapshot), f"/{name}"])
 
     def list_files(
@@ -396,9 +400,10 @@ class Restic:
 
 
 def _read_stderr(fd: int, lines: deque[str], on_read_error: Callable[[_JsonLine], None]) -> None:
-    """Collect restic's stderr in `lines`; forward retry and subprocess messages to the user.
+    """Collect restic's stderr in `lines`, without Go stack frames, until EOF; then close `fd`.
 
-    Errors about single files go to `on_read_error`.
+    Errors about single files go to `on_read_error` instead. Retry and subprocess messages are also
+    sent to the client as warnings.
     """
     with os.fdopen(fd, "rb") as errors:
         for raw in errors:

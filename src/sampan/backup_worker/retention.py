@@ -84,7 +84,11 @@ def _get_bucket_key(backup: ResticSnapshot, period: str) -> object:
 
 
 def _list_missing(backup: ResticSnapshot) -> set[str]:
-    """Return identifiers for everything that is missing from a backup."""
+    """Return identifiers for everything that is missing from a backup.
+
+    These are the hashes in its `lacks` tag and its lost and changed parts. An incomplete backup
+    without that tag contributes its own ID.
+    """
     # The first release didn't record what was missing.
     unknown = "" if backup.tag_values["problems"] == "0" else backup.id
     lacks = set(backup.tag_values.get("lacks", unknown).split("+")) - {""}

@@ -21,7 +21,7 @@ class TreeScan(Struct):
     """The result of scanning a tree.
 
     `entries` counts files and directories, as restic does; `size_bytes` counts each inode once.
-    `sign` is a signature that differs after any change. It is None if the tree couldn't be read
+    `signature` differs after any change. It is None if the tree couldn't be read
     completely, and `failure` then names an unreadable entry. `has_data` is false for an empty file,
     and for a tree with only directories and placeholders such as .gitkeep.
     """

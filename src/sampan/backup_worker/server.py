@@ -74,7 +74,10 @@ def pop_engine_trees(index: BackupIndex, prefix: str) -> list[SavedTree]:
 
 
 def list_swarm_omissions(client: Client, trees: list[SavedTree]) -> list[str]:
-    """Return warnings about the swarm data that is missing from a manager's backup."""
+    """Return warnings about the swarm data that is missing from a manager's backup.
+
+    They cover a locked manager, a missing snapshot and the other nodes' volumes; [] on a worker.
+    """
     swarm = client.get("/info").get("Swarm") or {}
     has_snapshot = any(tree.engine_file.startswith(SWARM_COPY) for tree in trees)
     if swarm.get("LocalNodeState") == "locked":
@@ -132,7 +135,7 @@ def _check_address(saved: str, engine: EngineData) -> None:
 
 
 def _rank_exposure(ip: str) -> int:
-    """Return 0 for a loopback address, 1 for a private one and 2 for a public one."""
+    """Return 0 for a loopback address, 2 for a public one, and 1 for any other."""
     address = ip_address(ip)
     if address.is_loopback:
         return 0

@@ -56,6 +56,7 @@ class BackupSession(Struct, frozen=True):
     client: Client
     restic: Restic
     settings: BackupSettings
+    # The job's work directory.
     work: Path
     steps: StepCounter
     problems: dict[str, str]

@@ -28,7 +28,10 @@ def is_database(path: Path) -> bool:
 
 
 def list_unmounted_logs(user: DataUser, index: BackupIndex) -> list[str]:
-    """Return the container paths of saved databases' non-empty WAL files outside all mounts."""
+    """Return the container paths of saved databases' non-empty WAL files outside all mounts.
+
+    Checks only the writable file mounts of a running container.
+    """
     mounts = [mount for mount in user.mounts if mount.Type in {"bind", "volume"}]
     mounted = [mount.Destination for mount in mounts]
     logs = []

@@ -100,4 +100,5 @@ def _has_later_writes(user: DataUser, in_container: Path, on_host: Path) -> bool
 
 
 def _read_mount_id(fd_path: Path) -> list[str]:
+    """Return the mount ID of a /proc/self/fd path, as a one-item list."""
     return re.findall(r"mnt_id:\s*(\d+)", Path("/proc/self/fdinfo", fd_path.name).read_text())

@@ -95,7 +95,8 @@ def _resolve_name(name: str, short_names: Mapping[str, str]) -> str:
 def _find_in_volume(restic: Restic, index: BackupIndex, tree: SavedTree, file: str) -> SavedTarget:
     """Resolve a path relative to the volume's root, or else as a container path.
 
-    Raises InvalidArgument if both exist and differ.
+    Only an absolute path that one of the volume's mounts contains can be a container path. Raises
+    InvalidArgument if both exist and differ.
     """
     target = SavedTarget(tree, _split_path(file))
     mounts = []
@@ -138,6 +139,7 @@ def _find_in_container(
 
 
 def _make_ambiguous_error(text: str, container_target: SavedTarget | None) -> InvalidArgument:
+    """Return the error for a path in both a volume and a container, with hints to name each."""
     name, _, file = text.partition(":")
     hint = f"for the path from the root of the volume, write {name}:{file.lstrip('/')}"
     if container_target and container_target.tree.volume:
@@ -151,6 +153,7 @@ def _make_ambiguous_error(text: str, container_target: SavedTarget | None) -> In
 
 
 def _make_unsaved_error(container: ContainerDefinition, file: str) -> NotFound:
+    """Return the error for an unsaved container path; its hint lists the container's mounts."""
     destinations = ", ".join(sorted(mount.Destination for mount in container.Mounts)) or "nothing"
     hint = f"specify a full path inside a saved mount; the container mounts {destinations}"
     return NotFound(f"the backup has no {file} of container {container.Name}", hint=hint)

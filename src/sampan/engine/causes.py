@@ -68,7 +68,7 @@ _current_scope: ContextVar[_Scope | None] = ContextVar("cause", default=None)
 
 
 def get_current_cause() -> Cause:
-    """Return the cause of what the running task does."""
+    """Return the running task's cause; "the engine" outside a block or after it has exited."""
     scope = _current_scope.get()
     return scope.find() if scope and scope.find else _DEFAULT_CAUSE
 

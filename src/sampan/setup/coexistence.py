@@ -45,7 +45,10 @@ def check_coexistence(address: str, bridge: str) -> list[Finding]:
 
 
 def _check_firewall() -> list[Finding]:
-    """Return a finding if published ports are open in spite of the host's firewall."""
+    """Return an OPTIONAL finding if published ports bypass the host's firewall, else [].
+
+    Also returns [] if the firewall can't be read.
+    """
     try:
         firewall = exposure.describe_exposure()
     except OSError:  # a kernel without nftables has its own finding
@@ -88,7 +91,10 @@ def find_engines(links: Path = _NET_CLASS_DIRECTORY) -> list[str]:
 
 
 def check_subnets(claimed: Sequence[Net], *, has_subnet: bool) -> Finding:
-    """Check that a default address pool has a free subnet, unless this engine already has one."""
+    """Report whether a default address pool has a subnet outside `claimed`.
+
+    The finding is MISSING if none has, unless this engine already `has_subnet`.
+    """
     try:
         observed = f"free range in {choose_subnet(DEFAULT_ADDRESS_POOLS, claimed)}"
         is_ok = True

@@ -22,7 +22,11 @@ class FindingStatus(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One checked thing: `found` describes its state, `why` its purpose, `remedy` the fix."""
+    """The result of one check.
+
+    `found` is the observed state and `why` the purpose of the feature; both are named after their
+    output columns. `remedy` is the fix.
+    """
 
     name: str
     status: FindingStatus
@@ -30,7 +34,7 @@ class Finding:
     why: str
     area: str = "engine"
     remedy: str = ""
-    need: HostDependency | None = None  # the dependency to install, if a package fixes the finding
+    need: HostDependency | None = None  # set if installing a package fixes the finding
 
 
 def get_absence_status(*, required: bool) -> FindingStatus:

@@ -115,7 +115,8 @@ def check_feature(
 ) -> Finding:
     """Evaluate a feature from `probe_errors`, or else from the kernel's config `options`.
 
-    Without either, a required feature is UNKNOWN, unless it has no config options.
+    An absent feature is MISSING if required, else OPTIONAL. Without either source, it is UNKNOWN if
+    required, else OPTIONAL; but a feature without config options is then OK.
     """
     missing = [name for name in feature.options if name not in options] if options else []
     if feature.key in probe_errors:
@@ -145,7 +146,10 @@ def check_feature(
 
 
 def _suggest_remedy(status: FindingStatus, missing: list[str]) -> str:
-    """Return the fix for an unavailable feature: a kernel with the `missing` options, or root."""
+    """Return the fix for an unavailable feature: a kernel with the `missing` options, or root.
+
+    Returns "" for OK, and for root if no option is missing.
+    """
     if status is FindingStatus.OK:
         return ""
     if missing:

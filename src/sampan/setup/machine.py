@@ -38,6 +38,7 @@ def check_machine() -> list[Finding]:
 
 
 def _check_kernel_version(release: str) -> Finding:
+    """Report the kernel `release`; MISSING if it is older than 5.12."""
     parts = release.split(".")
     is_supported = tuple(int(part) for part in parts[:2] if part.isdecimal()) >= _MIN_KERNEL_VERSION
     return Finding(

@@ -58,6 +58,10 @@ def check_programs(
 
 
 def _check_program(need: HostDependency, package_manager: str) -> Finding:
+    """Report a dependency; if it is unusable, the remedy is its install command.
+
+    It is then MISSING if required, else OPTIONAL.
+    """
     is_installed, observed = find_installed(need)
     command = dependencies.make_install_command([need], package_manager)
     return Finding(

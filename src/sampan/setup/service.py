@@ -132,7 +132,10 @@ def write_service_files(
 
 
 def ensure_group() -> bool:
-    """Create the group whose members may use the socket; return whether it was missing."""
+    """Create the group whose members may use the socket; return whether it was missing.
+
+    Raises Internal if the command fails.
+    """
     try:
         grp.getgrnam(GROUP)
     except KeyError:
@@ -143,7 +146,7 @@ def ensure_group() -> bool:
 
 
 def run_command(command: Sequence[str]) -> None:
-    """Run a command. Raises Internal with its output if it fails."""
+    """Run a command. Raises Internal if it fails, can't be started or takes over five minutes."""
     try:
         result = subprocess.run(
             command,

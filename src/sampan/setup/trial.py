@@ -2,7 +2,7 @@
 
     python -m sampan.setup.trial FOLDER [RUNTIME]     {"overlay": "", "vxlan": "why it failed", ...}
 
-An empty text means that the feature works. The trial uses the engine's own calls and rules: mounts
+An empty text means that the feature works. The probe uses the engine's own calls and rules: mounts
 below FOLDER (on the data root's file system), links, nftables rules, and a container of the host's
 files by RUNTIME. Mounts, links and rules disappear when the process exits; the caller removes
 FOLDER. The kernel may load modules, as it would for the engine.
@@ -121,7 +121,7 @@ def try_overlay(scratch: Path) -> None:
 
 
 def try_veth(netlink: Netlink) -> None:
-    """Test the kernel's support for veth pairs by adding one to the trial's bridge."""
+    """Test the kernel's support for veth pairs by adding one to the probe's bridge."""
     master = netlink.get_link("trial0").index
     netlink.execute(*rt.create_veth_pair("trial1", "trial2"))
     netlink.execute(rt.set_master(netlink.get_link("trial1").index, master))
@@ -129,7 +129,7 @@ def try_veth(netlink: Netlink) -> None:
 
 
 def try_vxlan(netlink: Netlink) -> None:
-    """Test the kernel's support for VXLAN by adding a device to the trial's bridge."""
+    """Test the kernel's support for VXLAN by adding a device to the probe's bridge."""
     master = netlink.get_link("trial0").index
     tunnel = rtneigh.Vxlan("trial3", 4097, "127.0.0.1", 4789, master, 1450)
     netlink.execute(rtneigh.create_vxlan(tunnel))
@@ -207,7 +207,7 @@ def try_container(directory: Path, runtime: str) -> None:
 
 
 def _render_config(name: str) -> dict[str, object]:
-    """Return the OCI config of a trial container that runs `true` in the cgroup `name`."""
+    """Return the OCI config of a test container that runs `true` in the cgroup `name`."""
     kinds = ("pid", "mount", "ipc", "uts", "network")
     unsupported = find_unsupported(CgroupLayout.detect())  # the engine leaves these out, too
     limits = {"Memory": ("memory", {"limit": 64 << 20}), "PidsLimit": ("pids", {"limit": 100})}
@@ -249,7 +249,7 @@ def try_seccomp() -> None:
 
 
 def _list_steps(directory: Path, runtime: str, netlink: Netlink) -> dict[str, Callable[[], None]]:
-    """Return the trials of kernel features by name, in the order in which they must run."""
+    """Return the feature probes by name, in execution order; `container` needs a `runtime`."""
     return {
         "mounts": partial(try_mount_calls, directory),
         "overlay": partial(try_overlay, directory),

@@ -40,8 +40,8 @@ def render_container(
 ) -> tuple[CreateRequest, dict[str, EndpointSettings]]:
     """Return the request for a container, and the networks to connect afterwards.
 
-    Older engines accept only one network at creation. Anonymous volumes are named, or the
-    container would get new ones. `image` is the image's name on the new engine.
+    Older engines accept only one network at creation. Anonymous volumes are named, or the container
+    would get new ones. The host name is retained. `image` is the image's name on the new engine.
     """
     request = definition.Request
     host = definition.Request.HostConfig

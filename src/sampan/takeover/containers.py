@@ -41,7 +41,8 @@ def start_containers(
 ) -> int:
     """Start the containers in order, and pause those that were paused.
 
-    Ignores containers that are gone. Passes each failure to `report`, and returns their number.
+    Skips a step that is already done, and containers that are gone. Passes each EngineError's
+    message to `report`, and returns the number of failures.
     """
     failures = 0
     for container in containers:

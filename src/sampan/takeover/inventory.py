@@ -66,7 +66,8 @@ def ignore_statuses(*statuses: int) -> Iterator[None]:
 def read_inventory(client: Client) -> Inventory:
     """Ask the engine for all its objects, except untagged images that no container uses.
 
-    Raises EngineError and Unavailable.
+    Includes the sizes, and the containers' images that the engine doesn't list or has lost. Raises
+    EngineError and Unavailable.
     """
     usage = client.get("/system/df")
     summaries = client.get("/containers/json", [("all", "1")])

@@ -40,8 +40,8 @@ class TakeOverJournal(msgspec.Struct, kw_only=True):
     """The progress of a migration. `images` and `containers` map Docker's ids to ours.
 
     `volumes` has the volumes that the migration made, and whether all their data is there. `filled`
-    has the new containers that got their predecessors' changed files. `old` is the inventory of the
-    engine that was stopped last.
+    has the IDs of the new containers that received the old ones' changed files, and `started` of
+    those that were started. `old` is the inventory of the engine that was stopped last.
     """
 
     stage: TakeOverStage = TakeOverStage.PREPARING

@@ -38,7 +38,11 @@ def read_upper_path(container: Json) -> Path | None:
 
 
 def find_upper(client: Client, container: Json) -> Path | None:
-    """Return a stopped container's upper directory, starting an export if needed to find it."""
+    """Return a stopped container's upper directory, or None if it can't be found.
+
+    If `inspect` doesn't name it, starts an export, reads the engine's mounts, and aborts the
+    export.
+    """
     if upper := read_upper_path(container):
         return upper
     exported = client.call("GET", f"/containers/{quote(container['Id'])}/export")
@@ -50,7 +54,10 @@ def find_upper(client: Client, container: Json) -> Path | None:
 
 
 def parse_upper_from_mountinfo(mounts: str, container_id: str) -> Path | None:
-    """Return the upper directory of the container's overlay in the mountinfo `mounts`."""
+    """Return the upper directory of the container's overlay in the mountinfo `mounts`.
+
+    Returns None if there is no such mount, or the directory doesn't exist.
+    """
     match = re.search(
         rf"^(?:\S+ ){{4}}\S*/{container_id} .* - overlay \S+ (?:\S*,)?upperdir=([^,\s]+)",
         mounts,
@@ -90,7 +97,10 @@ def _remove_paths(target: Path, paths: Iterable[str]) -> None:
 
 
 def save_changes(client: Client, container: Json, path: Path) -> None:
-    """Save the container's changed files as a layer's archive at `path`, unless that exists."""
+    """Save the container's changed files as a layer's archive at `path`, unless that exists.
+
+    Deletions become whiteouts. The file appears only when it is complete.
+    """
     if path.exists():
         return
     name = quote(container["Id"])

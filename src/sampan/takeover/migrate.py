@@ -64,7 +64,8 @@ class DockerMigration:
     def _copy_images(self, inventory: Inventory) -> None:
         """Copy the images that aren't here yet, or were pruned since an earlier copy.
 
-        Saves each image's new ID in the journal.
+        Reports progress, and saves each image's new ID in the journal. An identical image that this
+        engine already has is only recorded.
         """
         images = self.journal.data.images
         for image in inventory.images:

@@ -55,7 +55,10 @@ def find_listener_pid(path: str) -> int:
 
 
 def detect_init_system(pid: int, units: Sequence[str], proc: Path = Path("/proc")) -> str:
-    """Return the init system that runs the process as `units`: "systemd", "openrc" or ""."""
+    """Return the init system that runs the process as `units`: "systemd", "openrc" or "".
+
+    PID 1 counts as systemd, which listens for a socket-activated engine.
+    """
     if pid == 1 or f"/{units[-1]}" in (proc / str(pid) / "cgroup").read_text():
         return "systemd"
     name = units[-1].partition(".")[0]
@@ -95,7 +98,7 @@ def _query_systemctl(*args: str) -> str:
 def stop_and_disable(path: str, units: Sequence[str]) -> str:
     """Stop and disable the engine at the socket `path`, and return its init system or "".
 
-    Raises EngineStopTimeout, Internal, OSError.
+    An engine that isn't a service gets SIGTERM. Raises EngineStopTimeout, Internal, OSError.
     """
     pid = find_listener_pid(path)
     service = detect_init_system(pid, units)
@@ -134,7 +137,10 @@ def _terminate(pid: int) -> None:
 
 
 def enable_and_start(service: str, units: Sequence[str]) -> bool:
-    """Enable and start an engine's service; return False if the engine isn't a service."""
+    """Enable and start `units` with the init system `service`; return False if that is "".
+
+    Raises Internal if a command fails.
+    """
     name = units[-1].partition(".")[0]
     if service == "systemd":
         run_command(["systemctl", "enable", "--now", *_find_installed(units)])
@@ -168,7 +174,7 @@ def remove_bridges(networks: Iterable[Json]) -> list[str]:
 
 
 def is_engine_bridge(network: Json) -> bool:
-    """Return whether the engine created the network's bridge.
+    """Return whether the engine created the network's bridge, judging by the bridge's name.
 
     A bridge with a custom name may belong to the host; the recreated network finds it by that name.
     """

@@ -184,7 +184,10 @@ class ObjectRecreator:
             self._journal.data.networks.append(network["Name"])
 
     def create_containers(self) -> None:
-        """Create the movable containers with their files and logs, dependencies first."""
+        """Create the movable containers with their files and logs, dependencies first.
+
+        Failures are reported and counted, and the journal is saved after each container.
+        """
         by_id = {container["Id"]: container for container in self._source.containers}
         by_age = define_for_ordering(
             sorted(by_id.values(), key=lambda container: str(container["Created"]))
@@ -199,7 +202,8 @@ class ObjectRecreator:
     def _create_container(self, container: Json, name: str) -> None:
         """Create the container unless the journal has it, then copy its files and logs.
 
-        Replaces a copy left by an interrupted run. Raises SuccessorNameTaken.
+        Connects it to its networks and records its new ID. Replaces a copy left by an interrupted
+        run. Raises SuccessorNameTaken.
         """
         if container["Id"] not in self._container_ids:
             if existing := self._client.find(f"/containers/{quote(name)}/json"):
@@ -283,7 +287,11 @@ class ObjectRecreator:
     # --- running ----------------------------------------------------------------------------------
 
     def start(self, containers: Sequence[Json]) -> None:
-        """Start the successors of these containers, except incomplete or already started ones."""
+        """Start the successors of these containers, except incomplete or already started ones.
+
+        Starts dependencies first, and pauses those that were paused. Failures are reported and
+        counted.
+        """
         started = self._journal.data.started
         for container in sort_to_start(containers):
             new_id = self._container_ids.get(container["Id"])
@@ -303,7 +311,7 @@ class ObjectRecreator:
 def is_leftover_copy(container: Json, existing: Json) -> bool:
     """Return whether `existing` is a copy of `container` left by an interrupted migration.
 
-    Such a copy has the same settings and has never started.
+    Such a copy has the same host name, command and labels, and has never started.
     """
     never_started = existing["State"]["Status"] == "created"
     compared_keys = ("Hostname", "Cmd", "Labels")

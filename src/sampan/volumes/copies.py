@@ -9,7 +9,8 @@ Writing copy.json commits a copy once its tree is on disk; an earlier interrupti
 previous copy. A copy that became the volume's content is the base of the next incremental transfer,
 as long as the volume is unchanged.
 
-All methods block. Callers serialize the operations on each volume.
+A `mark` is the ID of one transfer. All methods block. Callers serialize the operations on each
+volume.
 """
 
 from collections.abc import Mapping
@@ -30,13 +31,18 @@ MOVING_DIRECTORY = ".moving"
 
 
 class ReceivedCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A received copy; `placed_ns` is when it became the volume's content, 0 until then."""
+    """A received copy.
+
+    `mark` is the ID of its transfer, and `placed_ns` is when it was installed as the volume's
+    content, 0 until then.
+    """
 
     mark: str
     placed_ns: int = 0
 
 
 class _SentRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The last transfer to a node: its ID (`mark`), and the files' signatures by path."""
     mark: str
     signatures: dict[str, int]
 
@@ -90,8 +96,8 @@ class VolumeCopyStore:
     def receive(self, name: str, mark: str, base: str, source: BlockingSource) -> None:
         """Receive the copy `mark`, sharing unchanged files with the copy `base`.
 
-        Replaces the previous copy. Raises DataLoss, InvalidArgument or OSError, and then leaves the
-        previous copy unchanged.
+        Tracks the volume, and replaces the previous copy without installing the new one. Raises
+        DataLoss, InvalidArgument or OSError, and then leaves the previous copy unchanged.
         """
         self.track(name)
         directory = self._get_directory(name)
@@ -113,7 +119,10 @@ class VolumeCopyStore:
         self._remove_stale_trees(name, self.find(name))
 
     def install(self, name: str) -> None:
-        """Make the last received copy the volume's content. Idempotent."""
+        """Make the last received copy the volume's content, and record the time.
+
+        Creates the volume if needed. Does nothing if there is no copy, or it is already installed.
+        """
         copy = self.find(name)
         if copy is None or copy.placed_ns:
             return
@@ -138,7 +147,8 @@ class VolumeCopyStore:
     def send(self, name: str, node: str, mark: str, base: str, out: BlockingSink) -> int:
         """Write the changes since `base` to `out`; return the bytes of the files sent.
 
-        Records the files' signatures under `mark`, as the base of the next transfer to this node.
+        Sends everything unless `base` was the last transfer to this node. Tracks the volume, and
+        records the files' signatures under `mark`, as the base of the next transfer.
         """
         self.track(name)
         record = self._get_directory(name) / f"sent-{node}"

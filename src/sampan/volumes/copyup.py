@@ -59,7 +59,11 @@ def _walk(source: Path) -> Iterator[tuple[str, TarEntry]]:
 def _make_tar_entry(
     path: str, name: str, file_stat: os.stat_result, links: dict[tuple[int, int], str]
 ) -> TarEntry | None:
-    """Describe the file as the tar entry `name`, or None for a socket; `links` tracks inodes."""
+    """Describe the file as the tar entry `name`, or return None for a socket.
+
+    `links` tracks inodes: a further name of one becomes a hard link. Only regular files and
+    directories get their extended attributes.
+    """
     kind = find_kind(file_stat)
     if kind is None:
         return None

@@ -227,7 +227,11 @@ class LocationSnapshots:
             return _compute_signature(opened, stat_key) == _compute_signature(saved, stat_key)
 
     def _locate(self, directory: Path, opened: Path) -> Path:
-        """Return where a draft or a snapshot has its copy of the location. Raises OSError."""
+        """Return where a draft or a snapshot has its copy of the location.
+
+        That is `_data` for a directory, and `_data/NAME` for a file. Raises LocationReplaced if a
+        file has replaced the saved directory.
+        """
         if opened.is_dir():
             return directory / DATA_DIRECTORY
         copy = directory / DATA_DIRECTORY / self._location.path.name
@@ -299,6 +303,7 @@ def _remove_files(root: Path, is_stale: Callable[[os.stat_result], bool]) -> Non
 
 
 def _unlink_beneath(root: Path, path: str) -> None:
+    """Unlink `path` without letting symlinks lead outside `root`."""
     directory, _, name = path.rpartition("/")
     fd = open_beneath(root, directory, os.O_PATH | os.O_DIRECTORY)
     try:

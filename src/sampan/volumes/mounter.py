@@ -26,9 +26,9 @@ class VolumeMounter:
         self._users: defaultdict[str, set[str]] = defaultdict(set)
 
     def acquire(self, volume: LocalVolume, user: str) -> None:
-        """Mount a volume with options, until its last user's `release`.
+        """Mount a volume with options, until its last user's `release`; ignore other volumes.
 
-        Raises Internal for a device that can't be mounted.
+        Raises Internal for a device that can't be mounted, and InvalidArgument for an unknown host.
         """
         if volume.options:
             with self._get_lock(volume.name):

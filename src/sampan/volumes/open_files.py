@@ -17,7 +17,11 @@ _INACCESSIBLE_ERRORS = (FileNotFoundError, ProcessLookupError, PermissionError)
 
 
 def find_holder(files: Collection[tuple[int, int]], *, writers_only: bool) -> str:
-    """Return "NAME (pid N)" of another process that holds a (device, inode) of `files`, or ""."""
+    """Return "NAME (pid N)" of another process that holds a (device, inode) of `files`, or "".
+
+    Open descriptors and memory mappings count; with `writers_only`, only writable ones. Skips
+    processes that can't be inspected.
+    """
     inodes = {inode for _, inode in files}
     for process in Path("/proc").glob("[0-9]*"):
         if int(process.name) == os.getpid():
@@ -31,6 +35,7 @@ def find_holder(files: Collection[tuple[int, int]], *, writers_only: bool) -> st
 
 
 def _read_file_id(link: Path) -> tuple[int, int] | None:
+    """Return the (device, inode) behind a /proc link; None if it is gone or inaccessible."""
     with suppress(*_INACCESSIBLE_ERRORS):
         file_stat = link.stat()
         return file_stat.st_dev, file_stat.st_ino

@@ -129,7 +129,7 @@ class VolumeSnapshots:
         return (self._root / BEFORE_ROLLBACK / f"for-{name}").exists()
 
     def find_manual_before(self, time_s: int) -> VolumeSnapshot | None:
-        """Return the last snapshot that a user has taken up to a time."""
+        """Return the last snapshot that a user took at or before Unix time `time_s`, or None."""
         for snapshot in reversed(self.list_all()):
             if snapshot.is_manual and snapshot.taken_ns // NANOS <= time_s:
                 return snapshot

@@ -232,7 +232,10 @@ class VolumeStore:
         }
 
     def _move_aside(self, name: str) -> Path:
-        """Move a volume's directory aside for deletion, if possible; return where it is."""
+        """Move a volume's directory to `.removed` for deletion, if possible; return where it is.
+
+        A directory with a random name isn't moved. Never raises OSError.
+        """
         directory = self._root / name
         aside = self._root / _REMOVED_DIRECTORY / name
         if _RANDOM_NAME.fullmatch(name):  # the name is never reused; `sweep` finds leftovers
@@ -273,8 +276,9 @@ class VolumeStore:
     def rename(self, name: str, new_name: str, *, keeps_labels: bool = True) -> None:
         """Rename a volume, which also makes an anonymous volume a named one without an owner.
 
-        If an interrupted rename has already moved the directory, only the old name is removed.
-        Raises NoSuchVolume, and Conflict if the new name is taken.
+        Drops all labels unless `keeps_labels`. If an interrupted rename has already moved the
+        directory, only the old name is removed. Raises NoSuchVolume, and Conflict if the new name
+        is taken.
         """
         with self._get_lock(new_name), self._lock:
             document = self._find_document(name)
@@ -342,7 +346,7 @@ class VolumeStore:
                 del documents[missing[0]]
 
     def _finish_removals(self, documents: Collection[str]) -> None:
-        """Delete the directories that were put aside; put back those whose volume still exists."""
+        """Delete the directories in `.removed`, but restore those whose volume still exists."""
         with suppress(FileNotFoundError):
             for aside in list((self._root / _REMOVED_DIRECTORY).iterdir()):
                 if aside.name in documents:

@@ -161,7 +161,7 @@ class TreeSender:
         return True
 
     def _record_signature(self, path: str, file_stat: os.stat_result) -> None:
-        """Keep a file's signature, unless it changed so recently that it may change unseen."""
+        """Record a file's signature, unless its ctime is within the timestamp granularity."""
         if time.time_ns() - file_stat.st_ctime_ns > TIMESTAMP_GRANULARITY_NS:
             self.signatures[path] = _compute_signature(file_stat)
 

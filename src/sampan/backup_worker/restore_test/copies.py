@@ -67,7 +67,11 @@ def clean_up_job(client: Client, work_dir: Path) -> None:
 
 
 def explain_untestable(container: ContainerDefinition, index: BackupIndex) -> str:
-    """Return why a copy of the container could affect the host or wouldn't work, or ""."""
+    """Return why a copy of the container could affect the host or wouldn't work, or "".
+
+    The reasons are an opt-out label, privileges, devices, a shared PID namespace, and a mount that
+    isn't saved. Image, tmpfs and time zone mounts are allowed.
+    """
     host = container.Request.HostConfig
     if read_labels(container.Request.Labels).get(BACKUP_TEST) == "false":
         return f"it has the label {BACKUP_TEST}=false"
@@ -149,7 +153,11 @@ def define_copy(
 def _copy_endpoints(
     original: ContainerDefinition, index: BackupIndex, started: Collection[str]
 ) -> dict[str, wire.EndpointSettings]:
-    """Return a container's names, links and fixed addresses on the copies of its networks."""
+    """Return a container's endpoints on the copies of its networks, by the copies' names.
+
+    The original's name becomes an alias. Links are kept only to `started` containers, and fixed
+    addresses only on saved networks. A container without endpoints gets a copy of `none`.
+    """
     links = [
         f"{make_copy_name(name)}:{alias}" for name, alias in list_links(original) if name in started
     ]
@@ -168,7 +176,10 @@ def _copy_endpoints(
 
 
 def _copy_mount(original: ResolvedMount, index: BackupIndex, sources: dict[str, str]) -> wire.Mount:
-    """Return a copy's mount, with saved data replaced by the restored tree from `sources`."""
+    """Return a copy's mount, with saved data replaced by the restored tree from `sources`.
+
+    An image mount keeps its image, and any other unsaved mount gets no source.
+    """
     mount = wire.Mount(Type=original.Type, Target=original.Destination, ReadOnly=not original.RW)
     if original.ImageId:
         options = wire.MountImageOptions(Subpath=original.Subpath)

@@ -30,8 +30,8 @@ _NO_EGRESS_PATTERN = re.compile(
 class CopyFailure(Struct, frozen=True):
     """Why a copy didn't become ready.
 
-    `lines` is the tail of its log and health check output. `has_knocked` means that the copy sent
-    packets for which it had no route.
+    `log_lines` is the tail of its log and health check output. `has_unroutable_traffic` means that
+    the copy sent packets for which it had no route.
     """
 
     reason: str

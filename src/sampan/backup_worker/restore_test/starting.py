@@ -55,7 +55,10 @@ def _measure_spare_memory() -> int:
 
 
 def check_memory(client: Client, containers: Sequence[ContainerDefinition]) -> None:
-    """Raise NoMemoryForCopies if less memory is available than the running originals use."""
+    """Raise NoMemoryForCopies if less memory is available than the running originals use.
+
+    Counts their anonymous and shared memory, and keeps a reserve for the host.
+    """
     needed_bytes = 0
     for container in containers:
         query = [("stream", "0"), ("one-shot", "1")]

@@ -220,7 +220,8 @@ class RestoreTest:
         """Report a copy that failed or wasn't started, with its log lines.
 
         If the container has data or a dump, it is added to `untested` given an `untested_reason`;
-        otherwise its failure is recorded as a session problem.
+        otherwise its failure is recorded as a session problem. Any other container is only printed
+        as not tested.
         """
         title = f"container {original.Name}"
         has_data = self._has_data(original) or original.Name in self._index.dumps

@@ -163,6 +163,7 @@ def _is_expected_to_run(container: ContainerDefinition) -> bool:
 
 
 class EngineRestorer:
+    """Restores the objects and files of a backup index that are missing from this engine."""
     def __init__(
         self,
         session: BackupSession,
@@ -343,7 +344,10 @@ class EngineRestorer:
             session.client.post(f"/containers/{name}/pause")
 
     def _await_health(self, container: ContainerDefinition) -> None:
-        """Wait for the container's first health result, if another service depends on that."""
+        """Wait for the container's first health result, if another service depends on that.
+
+        Has no timeout, and also returns if the container is unhealthy, not running or has no check.
+        """
         labels = container.Request.Labels or {}
         condition = f",{labels.get(f'{COMPOSE_PREFIX}service')}:service_healthy"
         others = [other.Request.Labels or {} for other in self._definitions.Containers]
@@ -385,6 +389,7 @@ class EngineRestorer:
                     raise Conflict(f"paused, since the data of {missing} is missing")
 
     def _list_existing_jobs(self) -> set[str]:
+        """Return the names of this engine's jobs; an empty set if the backup has no jobs."""
         return (
             {job.Name for job in self._session.export_definitions().Jobs}
             if self._definitions.Jobs
@@ -392,7 +397,11 @@ class EngineRestorer:
         )
 
     def _find_missing_data(self, mounts: list[ResolvedMount]) -> str:
-        """Return the title of the first mount whose data is missing, or ""."""
+        """Return `volume NAME` or the host path of the first mount whose data is missing, or "".
+
+        A volume's data is missing if its backup or restore had a problem; for paths see
+        `_has_data`.
+        """
         directories = {
             volume.Name: find_bound_directory(volume.DriverOpts)
             for volume in self._definitions.Volumes

@@ -269,6 +269,7 @@ class FileRestorer:
             )
 
     def _warn_if_incomplete(self, tree: SavedTree) -> None:
+        """Warn if the tree wasn't saved completely, or it or a nested source had been emptied."""
         outer = self._index.find_tree(tree.path) or tree
         if tree.flaw:
             send(warning=f"Warning: {outer.title} wasn't saved completely: {tree.flaw}")
@@ -341,7 +342,7 @@ class FileRestorer:
         send(text=f"Kept its previous content as {replaced}")
 
     def _list_mounted(self, *, is_written: bool = False) -> list[str]:
-        """Return the paths that containers mount, on this engine or in the backup."""
+        """Return the paths mounted here or in the backup; with `is_written`, only writable ones."""
         engine = fetch_engine_data(self._session.client)
         paths = list_mounted(engine, engine.users, writable_only=is_written)
         for container in self._index.definitions.Containers:

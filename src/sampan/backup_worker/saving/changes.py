@@ -45,7 +45,10 @@ _FRESH_FOR_S = 10.0  # a younger copy is not updated again until the pause
 
 
 def measure_spare_bytes(directory: Path) -> int:
-    """Return the bytes available for copies, reserving a tenth of the disk and the trash."""
+    """Return the bytes available for copies; the result may be negative.
+
+    Reserves a tenth of the disk, or the trash's reserve if that is more.
+    """
     disk = shutil.disk_usage(directory)
     return disk.free - max(disk.total // 10, compute_reserve_bytes(disk.total))
 
@@ -84,7 +87,7 @@ def can_reflink(tree: SavedTree, directory: Path) -> bool:
 
 
 class _CopiedEntry(Struct):
-    """An entry's state when copied. If `is_settled`, any later change alters its signature."""
+    """An entry's state when copied. Any later change alters a reliable signature."""
 
     facts: os.stat_result
     attributes: dict[str, bytes]
@@ -130,7 +133,7 @@ class ChangeCopy:
         """Sync the copy with the tree's changes since `first_pass`.
 
         With `skip_recent`, recently copied entries are skipped. Entries that can't be read are
-        omitted, and `finish` reports the first as the flaw. Raises InsufficientDiskSpace.
+        omitted, and `finish` records the first as the tree's `flaw`. Raises InsufficientDiskSpace.
         """
         changes = self._find_changes(first_pass, check_abort)
         for path in sorted(self._copied.keys() - changes.keys(), reverse=True):
@@ -212,7 +215,10 @@ class ChangeCopy:
             copy.unlink(missing_ok=True)
 
     def _omit(self, path: str, file_stat: os.stat_result, error: OSError) -> None:
-        """Omit an entry that couldn't be copied; record a failure unless it was deleted."""
+        """Omit an entry that couldn't be copied; record the first failure, unless it was deleted.
+
+        A non-directory is also removed from the copy, the entry count and its parent's listing.
+        """
         parent, _, name = path.rpartition("/")
         is_directory = stat.S_ISDIR(file_stat.st_mode)
         if not os.path.lexists(self._locate(path)):
@@ -268,7 +274,10 @@ class ChangeCopy:
             links.setdefault((file_stat.st_dev, file_stat.st_ino), copy)
 
     def finish(self, flaw: str) -> None:
-        """Write the copies' attributes and names.json, and update the tree's counts and `flaw`."""
+        """Write the copies' attributes and names.json, and set `entries` and the tree's counts.
+
+        Sets the tree's error to `flaw`, or else to the first read error.
+        """
         for path, entry in sorted(self._copied.items(), reverse=True):
             write_attributes(self._locate(path), entry.facts, entry.attributes)
             self.entries += stat.S_ISREG(entry.facts.st_mode) or stat.S_ISDIR(entry.facts.st_mode)

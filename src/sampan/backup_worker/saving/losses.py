@@ -33,7 +33,8 @@ _VIRTUAL_FSTYPES = frozenset({"autofs", "overlay", "nsfs", "proc", "sysfs", "dev
 class SourceRecord(Struct, frozen=True):
     """A source as of the last `backup` that has its content. `disks` are mount points.
 
-    `is_passing`: only `--rm` containers used it. `is_dropped`: no container uses it any more.
+    `is_passing` means that the source is ephemeral: only `--rm` containers used it. `is_dropped`
+    means that no container uses it any more.
     """
 
     disks: list[str]
@@ -102,9 +103,9 @@ class SourceHistory:
     ) -> dict[str, str]:
         """Return for each path that no container uses any more which of the `backups` has it.
 
-        A path that was deleted together with its containers is omitted. A Compose file that is gone
-        while its containers exist is included: it may have moved, or have been in a CI job's
-        checkout.
+        Omits paths that had no data, were ephemeral, are `excluded`, are in `trees`, or were
+        deleted together with their containers. A Compose file that is gone while its containers
+        exist is included: it may have moved, or have been in a CI job's checkout.
         """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         excluded_paths = [os.path.realpath(name) for name in excluded if name.startswith("/")]
@@ -153,7 +154,7 @@ class SourceHistory:
     ) -> None:
         """Write a new backup's sources to places.json; `incomplete` ones keep their record.
 
-        Records of former sources are deleted, unless they have disks or are in `dropped`, which
+        Records of removed sources are deleted, unless they have disks or are in `dropped`, which
         marks them as dropped.
         """
         by_path = _index_trees_by_path(trees)

@@ -64,10 +64,10 @@ def _warn_about_long_pause(tree: SavedTree, busy_bytes: int, directory: Path) ->
 
 
 def _make_row(source: DataSource, tree: SavedTree | None, loss: str) -> dict[str, object]:
-    """Return a row with `Name`, `Size`, `Users`, `LeftOut`, `Lack` and `Excluded`.
+    """Return a row with `Name`, `Size`, `Users`, `LeftOut` (skip reason), `Lack` and `Excluded`.
 
-    A `loss` is shown as `Lack` and overrides `LeftOut`. A source that is left out has neither
-    `Lack` nor `Excluded`.
+    `Lack` is why the source can't be saved. A `loss` is shown as `Lack` and overrides `LeftOut`. A
+    source that is left out has neither `Lack` nor `Excluded`.
     """
     excluded = list(source.excluded)
     if tree and tree.entries > 1:

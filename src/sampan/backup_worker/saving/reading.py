@@ -39,10 +39,10 @@ PauseFactory = Callable[[SavedGroup], AbstractContextManager[WriterPause]]
 
 
 class TreeReader:
-    """Saves trees and records their snapshots, sizes and errors. `parts` are the new snapshots.
+    """Saves trees and records their snapshots, sizes and errors.
 
-    `written` has the paths of the trees that containers can write to, and `running` those that have
-    a running writer.
+    `snapshot_ids` are the new snapshots. `written` has the paths of the trees that containers can
+    write to, and `running` those that have a running writer.
     """
 
     def __init__(
@@ -139,7 +139,11 @@ class TreeReader:
         return ChangeCopy(tree, self._session.work / "changes" / name, self._first_scan)
 
     def _needs_second_pass(self, tree: SavedTree) -> bool:
-        """Return whether the tree may differ from the first pass. May rescan and update it."""
+        """Return whether the tree may differ from the first pass.
+
+        True if a container can write to it or restic missed entries; otherwise a rescan, which
+        updates the tree, decides.
+        """
         has_missing_entries = (
             not tree.flaw and self._first_pass.entries[tree.stored] != tree.entries
         )
@@ -203,8 +207,8 @@ class TreeReader:
     def _save_copies(self) -> None:
         """Back up the finished copies as one snapshot, and remove them.
 
-        Adds the snapshot to `parts` and to each tree's `snapshot` and `changes`. A failure sets
-        each tree's `flaw`.
+        Adds the snapshot to `snapshot_ids` and to each tree's `snapshot` and `changes`. A failure
+        sets each tree's `flaw`.
         """
         copies = self._copies
         self._copies = []
@@ -243,7 +247,8 @@ class TreeReader:
         result = self._save_directly(trees, options, pause=pause)
         for tree in trees:
             saved = result.entries[tree.stored]
-            # Else a host process writes.
+            # If the tree has changed again, a host process is writing to it, and restic missed
+            # nothing.
             if saved != tree.entries and not rescan(tree, pause.check_deadline):
                 _record_missing_entries(tree, saved)
             tree.entries = saved
@@ -258,7 +263,7 @@ class TreeReader:
         """Back up the trees without the `skipped` paths, and set each tree's `snapshot` and `flaw`.
 
         Omits trees that don't exist; if none is left, returns an empty result. Adds the snapshot to
-        `parts`. Raises Unavailable if restic fails, or stalls in or outlasts the `pause`.
+        `snapshot_ids`. Raises Unavailable if restic fails, or stalls in or outlasts the `pause`.
         """
         trees = [tree for tree in trees if tree.entries and os.path.lexists(tree.stored)]
         if not trees:

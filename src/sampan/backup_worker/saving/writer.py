@@ -148,7 +148,8 @@ class BackupWriter:
     def _save_dump(self, name: str, container: str, label: str) -> None:
         """Save a dump and add it to the index; only warn if the container isn't running.
 
-        An empty dump is recorded as a session problem.
+        Begins a step, and first waits for an update of the container to finish. An empty dump is
+        recorded as a session problem.
         """
         self._steps.begin(f"Dumping {name}")
         session = self._session
@@ -186,7 +187,7 @@ class BackupWriter:
         return images
 
     def _save_image(self, image: str, name: str) -> str:
-        """Save the image's archive as a snapshot, and return the snapshot's ID."""
+        """Begin a step, save the image's archive as a snapshot, and return the snapshot's ID."""
         self._steps.begin(f"Saving image {name}")
         size_bytes = image_info.Size if (image_info := self._session.find_image(image)) else 0
         archive = self._session.client.call("GET", "/images/get", query=[("names", image)])
@@ -195,7 +196,7 @@ class BackupWriter:
         return self._restic.save_stream("image.tar", chunks, ["sampan=image", *tags]).snapshot
 
     def _save_files(self) -> None:
-        """Save all trees, and record their snapshots, sizes and flaws."""
+        """Save all trees, and record their snapshots, sizes and errors."""
         index = self._index
         size = format_human_size(sum(tree.size_bytes for tree in index.trees))
         self._steps.begin(f"Saving {size} of files")
@@ -222,8 +223,8 @@ class BackupWriter:
     def _finalize(self) -> JobOutcome:
         """Record unsaved data as problems, finalize the index, and return the outcome.
 
-        Flawed trees, unmounted SQLite logs and unfinished restores are problems too. Warns about
-        emptied sources, and about paths that no container uses any more.
+        Incomplete trees, unmounted SQLite logs and unfinished restores are problems too. Warns
+        about emptied sources, and about paths that no container uses any more.
         """
         index = self._index
         problems = self._session.problems
@@ -359,7 +360,10 @@ class BackupWriter:
         return ResticSnapshot(name, name, created, self._restic.host, tags)
 
     def _apply_retention(self, new_backup: ResticSnapshot) -> None:
-        """Remove this engine's expired backups and unused snapshots, and free their space."""
+        """Remove this engine's expired backups and unused snapshots, and free their space.
+
+        Begins a step. Retains the backups that unfinished restores use.
+        """
         self._steps.begin("Removing expired backups")
         restoring = {record.backup for record in self._session.read_restores()}
         keep = self._session.settings.keep

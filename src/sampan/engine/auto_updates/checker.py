@@ -61,13 +61,15 @@ class SubjectHistory(msgspec.Struct):
     """The stored document of a subject."""
 
     checked_ns: int = 0
+    # The releases that were the registry's newest at some check, oldest first.
     sightings: list[Sighting] = []
     failures: dict[Digest, str] = {}  # the banned releases, each with the reason
     untagged: Sighting | None = None  # a release whose tag is yet to move
     begun_ns: int = 0  # start of an update whose dependants are yet to be restarted
     stopped: set[str] = set()  # the replicas that this update has stopped
+    # The open error that the user must fix.
     fault: SubjectError | None = None
-    group: str = ""  # unaffected by renames
+    group: str = ""  # the key of the subject's group, which a rename doesn't change
 
     def list_banned(self, cause: BanCause) -> set[Digest]:
         return {digest for digest, reason in self.failures.items() if reason == cause}
@@ -187,7 +189,10 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return release, wait_reason
 
     async def find_cached_release(self, watched: WatchedContainer) -> tuple[Sighting | None, str]:
-        """Return the next release and why it must wait, based on earlier checks."""
+        """Return the next release and why it must wait, based on earlier checks.
+
+        Returns (None, "not checked yet") if no release was ever seen.
+        """
         history = self.get_history(watched)
         if not history.sightings:
             return None, "not checked yet"
@@ -288,7 +293,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         """Pull a release by digest for the container's platform, and return the image.
 
         Re-raises registry errors: a 429 also starts a backoff, and ManifestMissing drops the
-        sighting.
+        release from the history in memory.
         """
         current = await self.workers.run(self.images.get, watched.container.image_id)
         platform = current.spec.platform

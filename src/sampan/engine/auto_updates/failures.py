@@ -19,14 +19,19 @@ TRANSIENT_GRACE_S = 86400.0  # after this long, a transient error is reported to
 
 
 class UpdateErrorKind(Enum):
-    OVERTAKEN = auto()  # a user acted first; not an error
+    OVERTAKEN = auto()  # superseded by a user's command; not an error
     TOLD = auto()  # already reported by the update's undo
     PASSING = auto()  # transient; retried soon
-    LASTING = auto()  # needs the owner: a login, a missing tag, a stopped database
+    LASTING = auto()  # permanent; needs the user: a login, a missing tag, a stopped database
 
 
 def classify_error(error: SampanError) -> UpdateErrorKind:
-    """Return how an update treats the error; errors of an unknown type are LASTING."""
+    """Return how an update treats the error; errors of an unknown type are LASTING.
+
+    A removed container or a competing change is OVERTAKEN. A failed or cancelled replacement or
+    migration is TOLD. Unavailability, a 429 or 5xx response, a pruned image, a changed project and
+    a disturbed data claim are PASSING.
+    """
     match error:
         case NoSuchContainer() | RemovalInProgress() | AlreadyReplacing() | ChangeCancelled():
             return UpdateErrorKind.OVERTAKEN

@@ -306,7 +306,10 @@ def _make_dependency(service: TargetService) -> TargetDependency:
 
 
 def _check_migrations(project: ProjectReplicas, migrations: Sequence[Container]) -> None:
-    """Raise Unavailable if a migration still runs, or Conflict if a dependency is stopped."""
+    """Raise Unavailable if a migration still runs, or Conflict if its dependency is stopped.
+
+    A dependency that is expected to run to completion may be stopped.
+    """
     for migration in migrations:
         if migration.state.running:
             raise Unavailable(f"the migration {migration.name} is still running")

@@ -34,7 +34,7 @@ class UpdateRule(Struct, frozen=True):
 
 
 class Sighting(Struct, frozen=True):
-    """A release, with the first and the last time at which it was the newest."""
+    """A release seen in the registry, with the first and last time at which it was the newest."""
 
     tag: str
     digest: Digest

@@ -294,7 +294,10 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     async def _choose_releases(
         self, members: list[WatchedContainer]
     ) -> list[tuple[Sighting, list[WatchedContainer]]]:
-        """Check a group; return the releases to install now, each with its containers."""
+        """Check a group; return the releases to install now, each with its containers.
+
+        A member's SampanError is recorded, and that member is skipped.
+        """
         cache: RegistryCache = {}
         selected: dict[tuple[str, Digest], tuple[Sighting, list[WatchedContainer]]] = {}
         for member in members:
@@ -344,8 +347,9 @@ class ImageUpdater(ContainerOperation, kw_only=True):
     ) -> None:
         """Record an error by its kind; one that a user's action caused is only logged.
 
-        An error that was already reported clears the subject's problem. A transient error schedules
-        an early retry. A lasting error, or a transient one after a day, is stored as a problem.
+        Any other becomes the container's last error. If it was already reported, it clears the
+        subject's problem. A transient error schedules an early retry. A permanent error, or a
+        transient one after a day, is stored as a problem.
         """
         kind = failures.classify_error(error)
         if kind is UpdateErrorKind.OVERTAKEN:
@@ -364,6 +368,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
             await self.checker.set_error(watched, SubjectError(step, error.message))
 
     async def _clear_errors(self, members: Sequence[WatchedContainer]) -> None:
+        """Reset the members' failure timers, and clear their stored errors."""
         for member in members:
             self._failing_since_s.pop(member.subject, None)
             await self.checker.set_error(member, None)

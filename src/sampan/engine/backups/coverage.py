@@ -60,6 +60,7 @@ class BackupStatus(Struct, frozen=True):
     last_good: BackupRun | None
     runs: list[BackupRun]
     unsaved: list[UnsavedData]
+    # Whether the results of the last backup are available.
     is_known: bool = True
     repository: str = ""  # without credentials
 
@@ -187,7 +188,7 @@ class BackupCoverage(Collaborator, kw_only=True):
 def _describe_user(container: Container) -> DataUser:
     """Return the container as a data user, without its resolved paths.
 
-    It has "long ended" if it exited over a day ago.
+    Sets `has_long_ended` if it exited over a day ago. Runs of jobs count as ephemeral.
     """
     has_dump = read_labels(container.labels).get(BACKUP_DUMP)
     return DataUser(

@@ -55,6 +55,7 @@ class ServerSetup(Struct, frozen=True):
     """
 
     config_file: str = ""
+    # The directory of the site files.
     domains_folder: str = ""
     guards: dict[str, str] = {}
 
@@ -69,9 +70,11 @@ class BackupRequest(Struct, frozen=True, kw_only=True):
     backup: str = ""
     target: str = ""
     project: str = ""
+    # The value of `--as`: another volume name or a host path.
     rename: str = ""
     replace: bool = False
     progress: bool = False
+    # Restore even if this engine's security settings are weaker than the saved engine's.
     unguarded: bool = False
     swarm: bool = False
     recursive: bool = False
@@ -89,9 +92,10 @@ class PauseRequest(Struct, frozen=True):
 class JobOutcome(Struct, frozen=True, kw_only=True):
     """A job's last message. The job has failed if there is an `error`.
 
-    With `is_refusal` the request was invalid and nothing was tried. A new backup reports the
-    volumes and paths that it has `saved`, why others are `unsaved`, and whether it `is_complete`. A
-    `recall` job reports what the last backup saved, and when the last complete backup was made.
+    With `is_refusal` the request was rejected as invalid, and nothing was tried. A new backup
+    reports the volumes and paths that it has `saved`, why others are `unsaved`, and whether it
+    `is_complete`. A `recall` job reads from the repository what the last backup saved, and when the
+    last complete backup was made.
     """
 
     backup: str = ""
@@ -140,8 +144,10 @@ class BackupState(Struct, kw_only=True):
     unsaved: dict[str, str] = {}
     emptied: dict[str, str] = {}
     dropped: dict[str, str] = {}
+    # The last backup's results were read from the repository, or there was no backup to read.
     is_recalled: bool = False
-    # Only earlier releases fill these two; `convert_legacy_state` migrates them to restores.json.
+    # The pending starts of restores by name: their IDs, and their backups. Only earlier releases
+    # fill these two; `convert_legacy_state` migrates them to restores.json.
     owed: dict[str, str] = {}
     owed_from: dict[str, str] = {}
 

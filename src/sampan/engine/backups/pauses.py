@@ -73,7 +73,10 @@ class BackupPauses(Pauser, kw_only=True):
         return [location for location in locations if location]
 
     def explain_interrupted(self, name: str) -> str:
-        """Return why a writer may have run during the named pause; "" if none has."""
+        """Return why a writer may have run during the named pause; "" if none has.
+
+        An unknown name counts as a pause that has ended early.
+        """
         return self._holds[name].broken if name in self._holds else "its pause has ended early"
 
     async def wait_for_update(self, name: str) -> None:

@@ -63,6 +63,11 @@ def _describe_ended(record: RestoreRecord) -> str:
 
 
 def _suggest_fix(records: list[RestoreRecord]) -> str:
+    """Return advice to run the restore again, with an alternative.
+
+    That is to abort if data is blocked, to dismiss the alert if data is pending or an error is
+    unseen, and otherwise to start or remove the containers.
+    """
     if any(record.blocked for record in records):
         return "run the restore again, or give it up with `sampan restore --abort`"
     if any(record.pending or record.unseen_error for record in records):

@@ -75,7 +75,7 @@ class RestoreRecord(Struct, frozen=True, kw_only=True):
     starts: dict[str, str] = {}  # what has yet to start, with its id once it is created
     resumes: int = 0  # attempts since the last item was done
     unseen_error: str = ""  # a failure that no client has received
-    is_migrated: bool = False  # its request and its items are unknown
+    is_migrated: bool = False  # converted from an earlier release: request and items are unknown
 
     @property
     def pending(self) -> list[RestoreItem]:

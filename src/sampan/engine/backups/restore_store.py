@@ -87,7 +87,7 @@ class RestoreStore:
         await self._change_running(lambda record: restore_record.mark_staged(record, staged))
 
     async def mark_done(self, names: Sequence[str]) -> None:
-        """Mark data as restored, also for the earlier restores that didn't get to it."""
+        """Mark data as restored, also for earlier restores. Raises Conflict if none is running."""
 
         def change() -> list[RestoreRecord]:
             records = [*self.list_ended(), self.get_running()]
@@ -149,10 +149,12 @@ class RestoreStore:
             def change() -> list[RestoreRecord]:
                 return [restore_record.update_starts(record, unstarted) for record in self.records]
 
-            with suppress(OSError):  # a full disk mustn't hide the problem; the next review retries
+            # A full disk mustn't hide the problem; the next refresh retries.
+            with suppress(OSError):
                 await self._commit(change)
 
     async def _change_running(self, change: Callable[[RestoreRecord], RestoreRecord]) -> None:
+        """Commit a change to the running restore's record. Raises Conflict if none is running."""
         await self._commit_step(lambda: [*self.list_ended(), change(self.get_running())])
 
     async def _commit_step(self, change: _Change) -> None:

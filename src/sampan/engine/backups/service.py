@@ -62,7 +62,7 @@ class BackupService:
         self._listen = listen
         results = self._results
         if not await results.workers.run(self._directory.exists):
-            results.state.is_recalled = True  # there is nothing to recall
+            results.state.is_recalled = True  # there is no backup to read
             return
         try:
             await results.load()
@@ -168,7 +168,10 @@ class BackupService:
                 raise
 
     async def _record_cancelled(self) -> None:
-        """Record a job whose client has disconnected as cancelled. No job may be running."""
+        """Clear the kind of an abandoned job, and record a backup or test as cancelled.
+
+        A job is abandoned when its client disconnects. No job may be running.
+        """
         kind, self._results.state.running = self._results.state.running, ""
         if kind in {"save", "test"}:
             await self._results.record_run(kind, "cancelled")
@@ -176,6 +179,10 @@ class BackupService:
             await self._results.store()
 
     async def _run_unattended(self, *kinds: JobKind) -> None:
+        """Run the jobs in order without a client, discarding their output.
+
+        Raises as `_run` does.
+        """
         for kind in kinds:
             async for _ in self._run(kind, _UNATTENDED_REQUEST):
                 pass

@@ -55,9 +55,8 @@ _SYSTEM_PATH_PATTERN = re.compile(
 
 
 class DataUser(Struct, frozen=True):
-    """A container or `job NAME`, with its creator's labels. If it `is_passing`, it has `--rm`.
+    """A container or `job NAME` that uses data, with its creator's labels.
 
-    With `has_idle_dump`, only its image has the dump label, which the first release honored.
     `written` and `read` are the resolved paths of its mounts, as used by the data claims.
     """
 
@@ -65,9 +64,12 @@ class DataUser(Struct, frozen=True):
     labels: Mapping[str, str]
     mounts: list[ResolvedMount]
     has_run: bool = True
+    # Ephemeral: it has `--rm`, or is a job's run.
     is_passing: bool = False
     is_running: bool = False
+    # Only its image has the dump label, which is ignored; the first release honored it.
     has_idle_dump: bool = False
+    # It exited more than a day ago.
     has_long_ended: bool = False
     written: list[str] = []
     read: list[str] = []
@@ -100,10 +102,10 @@ class EngineData(Struct, frozen=True):
 class DataSource(Struct, kw_only=True):
     """A volume's directory, or a host path that mounts and projects reach by its `names`.
 
-    `lack` says why it can't be saved, and `left_out` why it needn't be. `is_expected` is false if
-    its size may surprise the owner. The paths in `excluded` are inside it and are omitted, as are
-    those that its `patterns` match. `idle_patterns` are ignored, because they come from a label,
-    which accepts only paths.
+    `error` says why it can't be saved, and `skip_reason` why it is omitted on purpose. It
+    `is_selected` if a container, project or setting asks for it. Paths in a project's directory and
+    included paths have no size limit. The paths in `excluded` are inside it and are omitted, as are
+    those that its `patterns` match. `ignored_patterns` come from a label, which accepts only paths.
     """
 
     path: str
@@ -178,6 +180,7 @@ def explain_ignored_dumps(engine: EngineData) -> list[str]:
 
 
 def explain_emptied(name: str, backup: str) -> str:
+    """Return the message that a volume or path was emptied, and `backup` has its content."""
     title = name if name.startswith("/") else f"volume {name}"
     return f"{title} was emptied; backup {backup} has its content and is retained"
 
@@ -222,7 +225,7 @@ def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSourc
     """Return the volumes, bind mounts, files of projects and sites, and included paths.
 
     Volumes come first, then paths, each sorted by name. Sources that aren't saved are listed too,
-    with `left_out` or `lack` set.
+    with `skip_reason` or `error` set.
     """
     finder = _SourceFinder(engine, settings)
     for volume in engine.volumes:
@@ -263,7 +266,7 @@ class _SourceFinder:
         """Add a volume, unless it is a tmpfs or an anonymous volume of only `--rm` containers.
 
         A volume that binds a host directory is added as that path, unless it is excluded. One on
-        another file system gets a `lack`.
+        another file system gets an `error`.
         """
         name = volume.Name
         labels = read_labels(volume.Labels)
@@ -286,7 +289,7 @@ class _SourceFinder:
     def add_user(self, user: DataUser) -> None:
         """Add a container's or job's mounts and project files, and record its exclude label.
 
-        If it opts out of backups, only its volumes become wanted. A Compose file that doesn't exist
+        If it opts out of backups, only its volumes are selected. A Compose file that doesn't exist
         is added as left out.
         """
         is_saved = user.labels.get(BACKUP) != "false"
@@ -392,7 +395,7 @@ class _SourceFinder:
     ) -> None:
         """Set the source's `left_out`, `excluded` and `patterns` from the settings and labels.
 
-        A source that nothing wants is excluded too. For a volume, absolute exclusions count only
+        A source that isn't selected is excluded too. For a volume, absolute exclusions count only
         inside the data root.
         """
         if source.volume:  # an exclusion above the data root says nothing about the volumes
@@ -421,7 +424,7 @@ class _SourceFinder:
 
 
 def _mark_invalid_path(source: DataSource) -> None:
-    """Set `lack` on a source that doesn't exist or whose path isn't UTF-8.
+    """Set `error` on a source that doesn't exist or whose path isn't UTF-8.
 
     A missing source that no container needs is marked as left out. A non-UTF-8 path is escaped.
     """

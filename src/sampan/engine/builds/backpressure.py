@@ -10,7 +10,7 @@ STALL_TIMEOUT_S = 30.0
 
 
 class ReaderPace:
-    """The pace of one reader. `is_stalled`: it has read nothing for `STALL_TIMEOUT_S`."""
+    """Backpressure from one reader. `is_stalled`: it has read nothing for `STALL_TIMEOUT_S`."""
 
     def __init__(self) -> None:
         self.is_stalled = False

@@ -308,7 +308,7 @@ class Builds(StoreUser, kw_only=True):
 
 
 def _remove_scratch(scratch: Path) -> None:
-    """Remove a scratch directory if it exists. Tries rmdir first, because most are empty."""
+    """Remove a scratch directory and its content, if it exists."""
     try:
         scratch.rmdir()
     except OSError:

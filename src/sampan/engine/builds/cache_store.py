@@ -85,6 +85,7 @@ async def read_store(store: BlobStore, manifest: Digest) -> CacheDocument:
 
 
 async def _write_blob(store: BlobStore, data: bytes, media_type: str) -> Descriptor:
+    """Write `data` to the store under its digest, and return its descriptor."""
     async def chunks() -> AsyncIterator[bytes]:
         yield data
 
@@ -124,7 +125,7 @@ class StoreLayers(LocalLayerFinder, kw_only=True):
         )
 
     async def _fetch(self, layer: Descriptor) -> None:
-        """Copy a layer's blob from the client's directory into the content store."""
+        """Copy a layer's blob into the content store, verifying its digest and size."""
 
         def ingest(source: BlockingSource) -> None:
             with self.content.writer() as writer:

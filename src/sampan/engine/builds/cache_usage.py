@@ -133,6 +133,7 @@ class BuildCacheUsage(StoreUser, kw_only=True):
         return {entry.image for entry in self.cache.list_entries().values()}
 
     async def _select(self, options: CachePruneOptions) -> list[CacheRecord]:
+        """Return the records that `options` selects, given the current time and free disk space."""
         records = await self.list_records(options)
         free_bytes = shutil.disk_usage(self.root).free
         return select_records(records, options, now_ns=gotime.now_ns(), free_bytes=free_bytes)
@@ -283,6 +284,7 @@ def _get_command(image: Image) -> str:
 
 
 def _describe_directory(info: CacheDirectory, kind: str, description: str) -> CacheRecord:
+    """Return the record of a cache mount or context copy, as not shared and with 0 uses."""
     return CacheRecord(
         id=info.key,
         kind=kind,

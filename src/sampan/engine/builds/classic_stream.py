@@ -80,7 +80,10 @@ def make_stream_message(text: str) -> Message:
 
 
 def make_error_message(error: SampanError) -> Message:
-    """Return the last object of a failed build; a command's exit code becomes the client's."""
+    """Return the last object of a failed build, with `error` and `errorDetail`.
+
+    For a failed command, `errorDetail` also has its exit `code`, with which the client exits.
+    """
     detail: dict[str, Any] = {"message": error.message}
     if isinstance(error, RunFailed):
         detail = {"code": error.code, **detail}

@@ -132,6 +132,7 @@ class BuildExecutor:
 
     @asynccontextmanager
     async def _open_session(self, host: HostSettings) -> AsyncIterator[StepSession]:
+        """Yield a session whose network is created on first use, and removed on exit."""
         make_netns = self._userns.create_netns if self._userns else None
         network = BuildNetwork(self._networks, host, self._find_process, make_netns)
         try:
@@ -144,7 +145,8 @@ class BuildExecutor:
     ) -> int:
         """Run a step in a temporary container, and return its exit code.
 
-        Raises a launch error if the process cannot start. Cancellation kills the container.
+        Joins the build's network, and sends the output to `output`. Raises a launch error if the
+        process cannot start. Cancellation kills the container.
         """
         host = _merge_step_settings(host, step.own)
         step_network = await network.join(step.network)
@@ -197,7 +199,10 @@ class BuildExecutor:
 
     @asynccontextmanager
     async def _reserve_bundle(self, step: ExecStep) -> AsyncIterator[tuple[Path, ExecStep]]:
-        """Yield the bundle's future path, and the step with the paths that its container sees."""
+        """Yield the bundle's future path, and the step with the paths that its container sees.
+
+        With a user namespace, creates the step's mounts. Removes them and the bundle on exit.
+        """
         bundle = self._steps_dir / step.id
         try:
             if self._userns_mounts is not None:

@@ -50,7 +50,11 @@ def make_pid_lookup(registry: ContainerRegistry) -> GetContainerPid:
 
 
 class StepNetwork(Struct, frozen=True):
-    """`namespace` is a path, or "host"; `files` are another container's files in /etc."""
+    """A step's network.
+
+    `namespace` is a path, "host", or "" for a new one with only loopback. `files` are another
+    container's files in /etc.
+    """
 
     namespace: str
     addresses: tuple[str, ...] = ()
@@ -59,7 +63,7 @@ class StepNetwork(Struct, frozen=True):
 
 
 class BuildNetwork:
-    """The network of one build. `create_netns` creates its namespace; `close` removes it."""
+    """The network of one build. `make_netns` creates its namespace; `close` removes it."""
 
     def __init__(
         self,

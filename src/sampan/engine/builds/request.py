@@ -131,6 +131,7 @@ def _get_text(query: Query, name: str) -> str:
 
 
 def _parse_bool(query: Query, name: str) -> bool:
+    """Return a query parameter as a boolean; false if absent, "", 0, no, false or none."""
     return _get_text(query, name).strip().lower() not in _FALSE_VALUES
 
 

@@ -34,7 +34,10 @@ class StepUsernsMounts:
         return replace(step, rootfs=root, mounts=tuple(self._mount_sources(step.mounts, directory)))
 
     def _mount_sources(self, mounts: Sequence[StepMount], directory: Path) -> list[StepMount]:
-        """Mount each unshifted source id-mapped below `directory`; return the updated mounts."""
+        """Mount each source id-mapped below `directory`; return the updated mounts.
+
+        Mounts without a source, or whose owners are already shifted, are returned unchanged.
+        """
         mapped_mounts = []
         for number, mount in enumerate(mounts):
             if mount.source is not None and not mount.shifted:

@@ -211,7 +211,10 @@ class Bridge(Collaborator, kw_only=True):
         return await build.run_task(solve_definition, self.jobs, definition, call)
 
     async def export_caches(self, build: RunningBuild, result: FrontendResult) -> Mapping[str, str]:
-        """Write the caches of solved definitions; the built-in frontend writes its own."""
+        """Export the caches of solved definitions, and return the exporters' response.
+
+        Returns {} without steps or cache exports; the built-in frontend exports its own caches.
+        """
         if not result.steps or not build.exports:
             return {}
         states = tuple(result.platforms.values()) or (result.state,)

@@ -34,7 +34,7 @@ class BuildCall(Struct, frozen=True, kw_only=True):
     policy: str = ""  # the session that evaluates the source policy
     uploads: SessionUploads | None = None
     keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces
-    host: HostSettings = field(default_factory=HostSettings)  # for LLB definitions, like `space`
+    host: HostSettings = field(default_factory=HostSettings)  # for LLB definitions
     space: str = ""  # see builder/cache/namespace.py
 
 
@@ -46,7 +46,7 @@ class CustomFrontend(Struct, frozen=True):
 
 
 class FrontendResult(Struct, frozen=True):
-    """An image (or none), or the response to a subrequest. `answers` are sent to the client."""
+    """An image (or none), or the result of a subrequest. `response` is sent to the client."""
 
     state: ImageState = field(default_factory=ImageState)
     epoch_ns: int | None = None

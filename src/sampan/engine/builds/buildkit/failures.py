@@ -32,7 +32,7 @@ def make_failure(error: SampanError, details: Sequence[AnyValue] = ()) -> CallFa
 
 
 def format_failure(error: SampanError) -> str:
-    """Return the error's message as BuildKit formats it, including the hint."""
+    """Return the error's message with its hint, or BuildKit's wording for a failed process."""
     match error:
         case RunFailed():
             command = " ".join(error.argv)
@@ -51,7 +51,10 @@ def make_source_detail(
 
 
 def list_source_details(definition: Definition, digest: str) -> list[AnyValue]:
-    """Return details with the source lines of a definition's operation, the last one first."""
+    """Return details with the source lines of a definition's operation, the last one first.
+
+    Omits sources that are too long to send; returns [] if the operation has no location.
+    """
     sources = definition.Source
     if sources is None or digest not in sources.locations:
         return []

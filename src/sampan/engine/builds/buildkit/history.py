@@ -204,7 +204,7 @@ class BuildHistory:
         self._trim()
 
     def _trim(self) -> None:
-        """Remove unpinned records other than the newest `MAX_RECORDS`."""
+        """Remove unpinned records other than the newest `MAX_RECORDS`; skip unreadable ones."""
         directories = sorted(
             self._root.iterdir(), key=lambda directory: directory.stat().st_mtime_ns
         )

@@ -79,7 +79,7 @@ class LegacyBuilds:
     async def _solve(
         self, request: SolveRequest, body: AsyncIterator[bytes] | None
     ) -> Mapping[str, str]:
-        """Run the build; `body` is the context, if it came with the request."""
+        """Run the build and return the exporter response; `body` is the posted context, if any."""
         if body is None:
             return await self._solves.solve(request)
         upload_task = asyncio.ensure_future(self._uploads.offer(request.Ref, body))

@@ -77,7 +77,8 @@ class RunningBuild:
     def create_child(self, inputs: Mapping[str, Definition]) -> Self:
         """Return a child build for a containerized frontend.
 
-        The child shares this build's session, progress, entitlements and resource limits.
+        The child shares this build's session, progress, entitlements, resource limits, cache
+        imports, uploads and failed steps, but not its cache exports.
         """
         child = type(self)(
             SolveRequest(Session=self.session, SourcePolicySession=self.policy_session)

@@ -85,7 +85,11 @@ class Solves(Collaborator, kw_only=True):
         record: HistoryRecord,
         error: Status | None,
     ) -> None:
-        """End the build, and store its record unless it is internal."""
+        """Close the build, and store its record unless it is internal.
+
+        The record gets the log, `error` and provenance, and the frontend's attributes if it has
+        none.
+        """
         await build.aclose()
         if not request.Internal:
             record.FrontendAttrs = record.FrontendAttrs or build.attributes

@@ -22,7 +22,7 @@ _UPDATE_OVERHEAD_BYTES = 256  # overhead counted per update
 
 
 class _Reader(Struct, eq=False):
-    """A watcher's position: `update` counts from the log's start, `offset` is in bytes."""
+    """A watcher's position: `index` counts updates from the log's start, `offset` is in bytes."""
 
     update: int
     offset: int

@@ -89,7 +89,10 @@ class VertexProgress:
     def update_status(
         self, label: str, *, current: int = 0, total: int = 0, done: bool = False, name: str = ""
     ) -> None:
-        """Update a status line of the vertex; intermediate updates are limited to 10 per second."""
+        """Update a status line of the vertex; intermediate updates are limited to 10 per second.
+
+        A label's first update and a `done` one are always sent; others over the limit are dropped.
+        """
         now_ns = gotime.now_ns()
         started = self._status_started.get(label)
         if (

@@ -10,7 +10,11 @@ _ROOT_ID = "SPDXRef-DocumentRoot"
 
 
 def make_document(name: str, scanned: ScannedPackages) -> dict[str, object]:
-    """Return the SPDX document of the image whose id is `name`."""
+    """Return the SPDX document of the image whose id is `name`.
+
+    It has a root package for the image, which contains one package, with its package URL, for each
+    scanned one.
+    """
     packages: list[dict[str, object]] = [
         {
             "SPDXID": _ROOT_ID,

@@ -49,7 +49,9 @@ CLAIM_TIMEOUT_S = 900.0
 class ClaimMode(Enum):
     READ = auto()
     COPY = auto()
+    # The writers are frozen.
     STILL = auto()
+    # Exclusive access: the users are stopped.
     ALONE = auto()
 
 
@@ -313,7 +315,7 @@ class DataClaims(Collaborator, kw_only=True):
     # --- the containers' side ---------------------------------------------------------------------
 
     def is_blocked(self, container: Container) -> bool:
-        """Return whether a claim keeps an admitted or running container from running now."""
+        """Return whether a freezing or exclusive claim covers the container now."""
         return any(
             claim.mode in {ClaimMode.STILL, ClaimMode.ALONE} and self._is_covered(claim, container)
             for claim in self._claims
@@ -417,7 +419,7 @@ class DataClaims(Collaborator, kw_only=True):
         """Ensure that the container is thawed for a stop; delay new freezes until `stop_done`.
 
         A stop waits up to `STOP_THAW_TIMEOUT_S` for a current freeze to end; a kill does not wait.
-        The container is then thawed, and the hold is marked as broken.
+        The container is then thawed, and the hold is marked as interrupted.
         """
         self._pending_stops[stop_done] = container.id
         stop_done.add_done_callback(self._pending_stops.pop)

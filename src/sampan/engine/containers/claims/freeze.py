@@ -2,7 +2,7 @@
 
 Unlike a user's `pause`, a freeze appears in no list or event, because proxies drop a paused
 container and do not notice when it resumes. Health checks are suspended during a freeze. A
-container that has to stop is thawed, and the hold is marked as `broken`.
+container that has to stop is thawed, and the hold records a `failure`.
 
 If the daemon dies, the monitors thaw their containers. Monitors of the first release do not, so the
 record's `frozen` flag tells the next daemon to do it.
@@ -26,12 +26,12 @@ from sampan.runtime.task import ContainerTask
 
 
 class Hold(Struct, eq=False):
-    """One freeze. `pids` has its running containers; `broken` says why the copy is invalid."""
+    """One freeze. `pids` has its running containers; `failure` says why the copy is invalid."""
 
     select: Callable[[Container], bool]
     pids: dict[ContainerId, int] = field(default_factory=dict)
     broken: str = ""
-    is_overtaken: bool = False  # broken by a stop
+    is_overtaken: bool = False  # the failure was caused by a stop
 
 
 class Freezes:
@@ -68,7 +68,7 @@ class Freezes:
         return any(hold.select(container) for hold in self._holds)
 
     async def force_thaw(self, container: Container) -> None:
-        """Thaw a container that has to stop, and mark its holds as broken."""
+        """Thaw a container that has to stop, and mark its holds as interrupted."""
         async with self._lock:
             for hold in self._holds:
                 if container.id in hold.pids:
@@ -95,7 +95,7 @@ class Freezes:
     async def _pause(self, hold: Hold, container: Container) -> None:
         """Store one container's `frozen` flag, and freeze it.
 
-        Marks the hold as broken if the container neither freezes nor exits within a second. Raises
+        Sets the hold's `failure` if the container neither freezes nor exits within a second. Raises
         Unsupported if the engine cannot pause containers.
         """
         read_privileges().require(PrivilegedFeature.PAUSE)

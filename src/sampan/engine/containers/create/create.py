@@ -382,7 +382,10 @@ class Creator(ContainerOperation, kw_only=True):
     async def _ensure_volumes(
         self, owner: ContainerId, plans: Sequence[MountPlan], undo: AsyncExitStack
     ) -> list[MountPoint]:
-        """Create missing volumes and return all mount points; `undo` drops anonymous ones."""
+        """Create missing volumes; return all mount points, with volume names and paths filled in.
+
+        New anonymous volumes belong to `owner`, and `undo` removes them.
+        """
         points = []
         for plan in plans:
             point = plan.point

@@ -69,7 +69,10 @@ def check_length(kind: str, name: str) -> None:
 
 
 def generate_name(is_taken: Callable[[str], bool]) -> str:
-    """Return a free `adjective_surname`, with a number if several tries fail."""
+    """Return a free `adjective_surname`, with a digit appended after five taken names.
+
+    After eight, returns a name with a random hex suffix, without checking it.
+    """
     for attempt in range(8):
         name = f"{secrets.choice(ADJECTIVES)}_{secrets.choice(SURNAMES)}"
         if attempt > 4:

@@ -87,7 +87,7 @@ async def make_attester(result: BuildResult, builds: Builds) -> Attester:
 
 
 class ExportCall(Struct, frozen=True):
-    """A result with its attestations, for the exporter `number` of the client in `session`."""
+    """A result with its attestations, for one exporter of the client in `session`."""
 
     result: BuildResult
     evidence: Attester

@@ -42,8 +42,8 @@ class OciMediaTypesRequired(InvalidArgument):
 class StoredResult(Struct, frozen=True):
     """A build result whose manifests are stored.
 
-    `top` is the manifest or index, with the annotations for its entry in an OCI layout. `found` is
-    its image for the host platform.
+    `descriptor` is the manifest or index, with the annotations for its entry in an OCI layout.
+    `named_image` is its image for the host platform.
     """
 
     top: Descriptor
@@ -78,7 +78,10 @@ class ResultWriter(IndexWriter, kw_only=True):
     def _write_index(
         self, call: ExportCall, lease: Lease
     ) -> tuple[Descriptor, Sequence[IndexPart]]:
-        """Write each platform's manifest and attestations, then the index over them."""
+        """Write each platform's manifest and attestations, then the index over them.
+
+        Returns the index's descriptor and its parts. Raises OciMediaTypesRequired.
+        """
         result = call.result
         exporter = call.exporter
         parts = []

@@ -21,7 +21,7 @@ from sampan.wire.buildkit.control import Exporter
 class ImageNaming(Struct, frozen=True):
     """The local and remote names of a built image.
 
-    `tags` are local tags, and `known_as` lists the repositories that get a digest reference. An
+    `tags` are local tags, and `digest_repositories` get a digest reference. An
     untagged name in `pushes` is pushed by digest.
     """
 
@@ -73,7 +73,10 @@ def _parse_names(exporter: Exporter) -> list[Reference]:
 
 
 def _list_repositories(exporter: Exporter, requested: list[Reference]) -> list[str]:
-    """List the repositories in which the built image is also named by its digest."""
+    """List the repositories in which the built image is also named by its digest.
+
+    They come from `name-canonical` and `dangling-name-prefix`; there are none with `store=false`.
+    """
     if is_disabled(exporter, "store"):
         return []
     repositories = (

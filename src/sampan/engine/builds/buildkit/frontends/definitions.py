@@ -143,7 +143,10 @@ def _parse_address(source: SourceOp) -> GitUrl | str:
 
 
 def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
-    """Return the files of an LLB source: a client's directory, or a remote address."""
+    """Return an LLB source as a build context: a client's directory, or a remote address.
+
+    Fetches nothing yet. Raises as `_parse_address` does.
+    """
     if source.identifier.startswith(_LOCAL_SCHEME):
         return _LocalSource(files, source)
     return _RemoteSource(_parse_address(source), source.attrs, files.job)

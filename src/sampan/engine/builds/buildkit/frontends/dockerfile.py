@@ -160,7 +160,11 @@ async def _fetch_context(
 def _handle_subrequest(
     job: BuildJob, options: FrontendOptions, source: DockerfileText, rules: IgnoreRules
 ) -> FrontendResult:
-    """Answer `--check` or `--call`. Only a check reports a broken file instead of raising."""
+    """Answer `--check` or `--call`, with the result as metadata.
+
+    Only a check reports an invalid Dockerfile instead of raising. It reads the environment of local
+    base images, and pulls none.
+    """
 
     def find_environment(name: str) -> Mapping[str, str] | None:
         try:

@@ -95,7 +95,10 @@ class RemoteContext(Collaborator):
 def resolve_named_contexts(
     attributes: Mapping[str, str], files: ClientFiles
 ) -> dict[str, NamedContext]:
-    """Resolve each `context:NAME` attribute. Blocks. Raises Unsupported, InvalidArgument."""
+    """Resolve each `context:NAME` attribute, without fetching any files.
+
+    Blocks. Raises Unsupported for an unknown scheme, and InvalidArgument for an unknown input.
+    """
     contexts: dict[str, NamedContext] = {}
     for name, value in attributes.items():
         if value.startswith(_IMAGE_SCHEME):

@@ -145,7 +145,10 @@ class _ArgCollector:
                 values[name] = arg.value
 
     def add_stage(self, stage: DockerfileStage) -> None:
-        """Add the arguments that a stage declares, or that its FROM line names."""
+        """Add the arguments that a stage declares, or that its FROM line names.
+
+        A declaration without a default uses the global argument, and the first declaration counts.
+        """
         for name, arg in self._global_args.items():
             if f"${name}" in stage.base.text or f"${{{name}" in stage.base.text:
                 self.used[name] = arg

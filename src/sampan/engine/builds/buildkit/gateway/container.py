@@ -21,7 +21,7 @@ from sampan.wire.buildkit.protobuf import unpack_integers
 class ClientContainer(Struct, frozen=True):
     """A gateway container; `step` holds the settings that its processes share.
 
-    `roots` are the host paths of its mounts in request order, with None for a tmpfs.
+    `mount_paths` are the host paths of its mounts in request order, with None for a tmpfs.
     """
 
     container: InteractiveContainer

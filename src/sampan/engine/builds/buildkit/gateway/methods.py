@@ -283,15 +283,18 @@ class _BuildCalls(Struct, frozen=True):
         return await self.containers.get(self.build, request.ContainerID).start(request)
 
     async def stat_in_container(self, request: StatFileRequest) -> Message:
+        """Describe a path in a container's mount, following symlinks within the mount."""
         entry = await self._workers.run(stat_file, self._get_mount_path(request), request.Path)
         return StatFileResponse(make_stat(entry))
 
     async def read_in_container(self, request: ReadFileRequest) -> Message:
+        """Read a file, or a range of it, from a container's mount."""
         root = self._get_mount_path(request)
         span = request.Range or FileRange()
         return ReadFileResponse(await self._workers.run(read_file, root, request.FilePath, span))
 
     async def list_in_container(self, request: ReadDirRequest) -> Message:
+        """List a directory in a container's mount."""
         root = self._get_mount_path(request)
         entries = await self._workers.run(
             list_directory, root, request.DirPath, request.IncludePattern
@@ -299,7 +302,10 @@ class _BuildCalls(Struct, frozen=True):
         return ReadDirResponse([make_stat(entry) for entry in entries])
 
     def _get_mount_path(self, request: StatFileRequest | ReadFileRequest | ReadDirRequest) -> Path:
-        """Return the host path of the container's mount that the request names."""
+        """Return the host path of the container's mount that the request names.
+
+        Raises NoBuildContainer, and InvalidArgument for a bad index or a tmpfs.
+        """
         return self.containers.get(self.build, request.Ref).get_mount_path(request.MountIndex)
 
     # --- the rest ---------------------------------------------------------------------------
@@ -316,7 +322,11 @@ class _BuildCalls(Struct, frozen=True):
         self.build.vertices.add_warning(warning)
 
     async def finish(self, request: ReturnRequest) -> None:
-        """End the build with a result or a failure. Raises InvalidArgument the second time."""
+        """End the build with a result or a failure.
+
+        Raises InvalidArgument the second time. A deferred failure of a returned result fails the
+        build, not this call.
+        """
         returned = self.build.returned
         if returned.done():
             raise InvalidArgument("the build already has a result")

@@ -64,7 +64,11 @@ class ExecProcesses:
                 await asyncio.wait(self._tasks)
 
     async def _handle_message(self, message: ExecMessage) -> None:
-        """Start a process for an Init message; pass any other message to its process."""
+        """Start a process for an Init message; pass any other message to its process.
+
+        Raises InvalidArgument without a process id, AlreadyExists for a second Init, and NotFound
+        for an unknown process.
+        """
         name = message.ProcessID
         if not name:
             raise InvalidArgument("ProcessID required")

@@ -55,7 +55,7 @@ def join_results(
 ) -> FrontendResult:
     """Join results by platform into one, and add the returned configurations.
 
-    Blocks. The `frontend.*` metadata becomes its `answers`, and platforms keep the frontend's
+    Blocks. The `frontend.*` metadata becomes its `response`, and platforms keep the frontend's
     order. A result of the built-in frontend is returned unchanged. Raises InvalidArgument.
     """
     first = next(iter(results.values()))

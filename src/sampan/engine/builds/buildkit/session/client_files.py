@@ -125,7 +125,7 @@ class ClientFiles(Struct, frozen=True):
 class FetchedContext(Collaborator):
     """A client's directory, fetched when a step first needs it (ops.source.BuildContext).
 
-    `only` lists the paths that the Dockerfile names, or is None for all. `ignore` is None until the
+    `paths` are those that the Dockerfile names, or None for all. `ignore` is None until the
     ignore file has been fetched.
     """
 

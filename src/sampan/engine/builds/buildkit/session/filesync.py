@@ -28,10 +28,7 @@ from sampan.wire.buildkit.session import (
 
 
 class PathSelection(Struct, frozen=True):
-    """The part of a directory to fetch.
-
-    `only` lists paths, `without` exclude patterns, and `within` include patterns.
-    """
+    """The part of a directory to fetch: its `paths`, and exclude and include patterns."""
 
     only: Sequence[str] = ()
     without: Sequence[str] = ()
