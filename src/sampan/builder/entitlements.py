@@ -38,7 +38,10 @@ class UnknownEntitlement(InvalidArgument):
 
 
 def check_grants(granted: Iterable[str], allowed: frozenset[str]) -> None:
-    """Check that the daemon lets a client grant these. Raises UnknownEntitlement, NotGrantable."""
+    """Check that the daemon lets a client grant these entitlements; only `device` takes a value.
+
+    Raises UnknownEntitlement, EntitlementNotAllowed.
+    """
     for text in granted:
         name, equals, _ = text.partition("=")
         if name not in {NETWORK_HOST, INSECURE, DEVICE} or (equals and name != DEVICE):
@@ -48,7 +51,7 @@ def check_grants(granted: Iterable[str], allowed: frozenset[str]) -> None:
 
 
 def check_step(granted: frozenset[str], *, host_network: bool, insecure: bool) -> None:
-    """Check that the client has granted the rights that a step asks for. Raises NotEntitled."""
+    """Raise EntitlementNotGranted if a step needs an entitlement that is not in `granted`."""
     if host_network and NETWORK_HOST not in granted:
         raise NotEntitled(NETWORK_HOST)
     if insecure and INSECURE not in granted:

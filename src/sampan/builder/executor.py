@@ -22,8 +22,8 @@ class StepMount(Struct, frozen=True, kw_only=True):
     """A bind mount of `source`, or a tmpfs if `source` is None.
 
     `source` is a host path that no step can replace. `target` is the absolute path of an existing
-    mount point in the step's root. `guarded` adds nosuid, nodev and noexec. `shifted` means that
-    ownership is already mapped to the steps' user namespace, if any.
+    mount point in the step's root. `restricted` adds nosuid, nodev and noexec. `id_mapped` means
+    that ownership is already mapped to the steps' user namespace, if any.
     """
 
     target: str
@@ -48,8 +48,8 @@ class ExecStep(Struct, frozen=True, kw_only=True):
     """A process to run: `id` names its container, `env` is complete, `user` has USER syntax.
 
     `network` is "none" or "host" to override the build's network. An empty `hostname` is derived
-    from the id. `own` has step-specific settings. If `talk` is set, it is connected to the
-    process's stdout and stdin.
+    from the id. `overrides` has step-specific settings. If `stdio_handler` is set, it is connected
+    to the process's stdout and stdin.
     """
 
     id: str

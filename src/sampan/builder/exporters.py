@@ -29,7 +29,7 @@ class NewLayer(Struct, frozen=True):
 
 
 class ImageLayer(Struct, frozen=True):
-    """A layer of an image, to be used in another; `told` is its history entry."""
+    """A layer of an image, with its history entry, to be used in another image."""
 
     diff_id: Digest
     blob: Descriptor

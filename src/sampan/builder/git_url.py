@@ -150,6 +150,7 @@ def check_git_url(url: GitUrl) -> GitUrl:
 
 
 def _is_git_url(address: str) -> bool:
+    """Return whether `address` is git://, ssh://, scp-style, `github.com/` or HTTP with `.git`."""
     if address.startswith(("git://", "ssh://", _BARE_HOST)):
         return True
     if address.startswith(("http://", "https://")):

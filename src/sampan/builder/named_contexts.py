@@ -15,15 +15,17 @@ from sampan.oci.reference import parse_reference
 
 
 class ContextImage(Struct, frozen=True):
+    """A named context that refers to an image."""
     reference: str
 
 
 class NamedFiles(Struct, frozen=True):
+    """A named context that is a directory of files."""
     context: BuildContext
 
 
 class NamedState(Struct, frozen=True):
-    """The result of another build."""
+    """A named context that is the result of another build."""
 
     state: ImageState
 

@@ -22,8 +22,8 @@ from sampan.builder.dockerfile.source import SourceRange
 class StepStarted(Struct, frozen=True):
     """A step has started; `text` is the instruction as written.
 
-    `place` is its number in the stage, or "" for a config-only step. `digest` is the client's id
-    for the step.
+    `prefix` is its position in the stage, such as `[2/3]`, or "" for a config-only step. `digest`
+    is the client's id for the step.
     """
 
     number: int
@@ -96,7 +96,7 @@ class ProgramOutput(Struct, frozen=True):
 
 
 class RunEnded(Struct, frozen=True):
-    """The container of a `Running` event was removed."""
+    """A step's container was removed."""
 
     id: str
 

@@ -58,8 +58,8 @@ class BuiltStage(Struct, frozen=True, kw_only=True):
 class _SharedState(Struct, frozen=True, kw_only=True):
     """The state shared by a build's stages.
 
-    `begin` solves an input early, and `need` builds an unplanned stage. `scopes` has the scopes of
-    started stages, by index.
+    `solve_early` starts solving an input, and `start_stage` builds an unplanned stage. `scopes` has
+    the scopes of started stages, by index.
     """
 
     spec: BuildSpec
@@ -80,7 +80,10 @@ class _SharedState(Struct, frozen=True, kw_only=True):
         return StepStarted(number, self.total, step.text, self.places.get_prefix(step), where)
 
     def open_scope(self, stage: DockerfileStage) -> StageScope:
-        """Return a new scope for a stage, with the ARGs of its base stage, which must be built."""
+        """Create a stage's scope, store it in `scopes`, and return it.
+
+        It inherits the ARGs of the base stage, which must be built.
+        """
         base_stage = self.spec.dockerfile.find_earlier(self.bases[stage.index], stage.index)
         parent_scope = None if base_stage is None else self.scopes.get(base_stage.index)
         scope = StageScope(self.scope) if parent_scope is None else parent_scope.copy_for_child()
@@ -362,7 +365,7 @@ class _StageBuild:
     def _lower_triggers(self, lowering: Lowering, triggers: Sequence[str]) -> bool:
         """Lower the base's ONBUILD triggers, without step lines; return whether there were any.
 
-        Emits Triggers with their number. Only the last trigger shows its result.
+        Emits TriggersStarted with their number. Only the last trigger shows its result.
         """
         if triggers:
             self.emit(progress.Triggers(len(triggers)))

@@ -77,7 +77,7 @@ class ReadyMounts(Struct):
     env: dict[str, str] = field(default_factory=dict)
     kept: dict[int, Workspace] = field(default_factory=dict)  # results, by output number
     caches: dict[str, Path] = field(default_factory=dict)  # acquired caches, by key
-    written: dict[str, Workspace] = field(default_factory=dict)  # writable binds, by target
+    written: dict[str, Workspace] = field(default_factory=dict)  # by target
 
 
 def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
@@ -200,7 +200,7 @@ class StepMounts:
         """Make the source of a bind mount available, and return its path on the host.
 
         Context files are copied. A state is mounted until `stack` closes; if writable, its
-        workspace is added to `ready.written`.
+        workspace is added to `ready.writable_binds`.
         """
         if isinstance(source, SourceFiles):
             return await self._copy_context(mount, source.tree, stack)

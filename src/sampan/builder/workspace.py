@@ -229,8 +229,8 @@ def _open_directory(root: Path, path: str) -> int:
 class Workspaces(StoreUser, kw_only=True):
     """Makes the workspaces of one build, below `scratch`.
 
-    File times in layers are clamped to `epoch_ns`. `keep` takes ownership of the snapshots of
-    failed steps; if it is None, they are removed.
+    File times in layers are clamped to `epoch_ns`. `retain_snapshot` takes ownership of the
+    snapshots of failed steps; if it is None, they are removed.
     """
 
     lease: Lease

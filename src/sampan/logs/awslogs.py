@@ -69,7 +69,12 @@ _STRFTIME_PATTERNS = {  # directive -> regex
 
 
 def check_options(options: Mapping[str, str]) -> None:
-    """Raise InvalidArgument for options that can't be used."""
+    """Raise InvalidArgument for options that can't be used.
+
+    That includes a missing group, an invalid boolean, count, format or pattern, a credentials
+    endpoint, and any two of datetime format, multiline pattern and `awslogs-format`.
+    `check_start_options` checks the region and endpoint.
+    """
     if not options.get("awslogs-group"):
         raise InvalidArgument("must specify a value for log opt 'awslogs-group'")
     for name in _BOOL_OPTIONS:
@@ -166,8 +171,10 @@ def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> di
         "create_group": parse_bool_option(options.get("awslogs-create-group", "")),
         "create_stream": parse_bool_option(options.get("awslogs-create-stream") or "true"),
         "pattern": _make_pattern(options),
+        # The log format header: "json/emf" or "".
         "form": options.get("awslogs-format", ""),
         "line_bytes": MAX_EVENT_BYTES,
+        # The flush interval.
         "every_s": int(options.get(_INT_OPTIONS[0]) or DEFAULT_FLUSH_INTERVAL_S),
         "buffer_messages": int(options.get(_INT_OPTIONS[1]) or DEFAULT_MAX_BUFFERED_EVENTS),
     }

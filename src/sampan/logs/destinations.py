@@ -2,7 +2,9 @@
 
 Each remote driver derives from one of the two classes and adds its format. `settings` are those
 that the driver's `make_settings` returned: `network`, with `paths` or `host` and `port`, or `url`;
-`tls` has `ca`, `cert`, `key` (paths), `verify` and `name`, all optional.
+`tls` has `ca`, `cert`, `key` (paths), `verify` and `name`, all optional. Optional durations are
+`every_s` (flush interval), `retry_s` (initial retry delay), `renew_s` (reconnect interval) and
+`patience_s` (read and write timeout).
 """
 
 import asyncio
@@ -231,6 +233,7 @@ class HttpDestination(Destination):
         )
 
     async def close(self) -> None:
+        """Close the HTTP session, if any; the next `post` opens a new one."""
         session, self._session = self._session, None
         if session is not None:
             await session.close()

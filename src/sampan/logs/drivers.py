@@ -50,7 +50,7 @@ _DEFAULT_ROTATION = {
 
 
 class Buffering(Struct, frozen=True):
-    """The size of a remote driver's queue, and whether a full queue drops lines at once."""
+    """The size of a remote driver's queue; if `is_non_blocking`, a full queue drops lines."""
 
     size_bytes: int
     drops: bool
@@ -163,7 +163,10 @@ def parse_rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
 
 
 def _parse_size(name: str, text: str, *, unit: int) -> int:
-    """Parse the option `name` as a positive size like `10m`; `unit` is 1000 or 1024."""
+    """Parse the option `name` as a size like `10m`; `unit` is 1000 or 1024.
+
+    Raises InvalidArgument if it is malformed or not positive.
+    """
     match = _SIZE_PATTERN.fullmatch(text.strip().lower())
     if match is None:
         raise InvalidArgument(f"invalid size: '{text}'")

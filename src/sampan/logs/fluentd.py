@@ -1,8 +1,8 @@
 """The `fluentd` driver: its options, and the forward protocol, one MessagePack array per line.
 
-    [tag, time, {container_id, container_name, source, log, ...}, {"chunk": mark}]
+    [tag, time, {container_id, container_name, source, log, ...}, {"chunk": id}]
 
-The chunk ID (mark) is present if an acknowledgment (`{"ack": mark}`) is requested; an
+The chunk ID is present if an acknowledgment (`{"ack": id}`) is requested; an
 unacknowledged line is sent again. `fluentd-buffer-limit` is the queue size in bytes.
 `fluentd-max-retries` has no effect: an unreachable receiver is retried as long as lines are queued.
 https://github.com/fluent/fluentd/wiki/Forward-Protocol-Specification-v1
@@ -69,7 +69,10 @@ def _convert_url(parts: SplitResult) -> dict[str, Any]:
 
 
 def check_options(options: Mapping[str, str]) -> None:
-    """Raise InvalidArgument for options that can't be used."""
+    """Raise InvalidArgument for an invalid address, size, duration, retry count or boolean.
+
+    Timeouts must not be negative, and a reconnect interval must be between 100 ms and 10 s.
+    """
     _parse_address(options.get("fluentd-address", ""))
     _read_buffer_bytes(options)
     parse_duration_option_s(options.get("fluentd-retry-wait", ""))
@@ -126,8 +129,11 @@ def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> di
         "tag": tags.render_tag(options, context),
         "fields": base_fields | {k: v for k, v in attributes.items() if k not in {"source", "log"}},
         "nanoseconds": parse_bool_option(options.get("fluentd-sub-second-precision", "")),
+        # Whether to request acknowledgments.
         "answered": parse_bool_option(options.get("fluentd-request-ack", "")),
+        # The reconnect interval.
         "renew_s": _read_reconnect_interval_s(options),
+        # The read and write timeout.
         "patience_s": max(
             parse_duration_option_s(options.get(name, "")) for name in _TIMEOUT_OPTIONS
         ),
@@ -171,6 +177,7 @@ class FluentdDestination(SocketDestination):
                 yield line
 
     def encode(self, line: QueuedLine) -> list[bytes]:
+        """Return the line as one forward protocol message, without requesting an acknowledgment."""
         return [self._pack(line, b"\x80")]
 
     def _pack(self, line: QueuedLine, options: bytes) -> bytes:

@@ -54,7 +54,11 @@ def _parse_address(text: str) -> tuple[str, str, int]:
 
 
 def check_options(options: Mapping[str, str]) -> None:
-    """Raise InvalidArgument for options that can't be used."""
+    """Raise InvalidArgument for a missing or invalid address, or an invalid option.
+
+    Compression (gzip, zlib or none; level -1 to 9) requires UDP. The reconnect options require TCP,
+    and are integers of at least 0.
+    """
     scheme, _, _ = _parse_address(options.get("gelf-address", ""))
     for name in _COMPRESSION_OPTIONS:
         if name not in options:
@@ -79,7 +83,11 @@ def check_options(options: Mapping[str, str]) -> None:
 
 
 def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
-    """Turn the `gelf` driver's options into the log sender's settings."""
+    """Turn the `gelf` driver's options into the log sender's settings.
+
+    Container details and selected attributes become extra fields with a leading underscore. The
+    default compression is gzip at level 1. A nonzero reconnect delay becomes `retry_s`.
+    """
     scheme, host, port = _parse_address(options["gelf-address"])
     attributes = tags.select_attributes(options, context)
     extra = {

@@ -31,6 +31,7 @@ class JsonLogRecord(msgspec.Struct, frozen=True):
     def make(
         cls, stream: str, time_ns: int, line: bytes, attrs: dict[str, str] | None
     ) -> "JsonLogRecord":
+        """Build a record from raw bytes; invalid UTF-8 is preserved as surrogates."""
         text = line.decode(errors="surrogateescape")
         return cls(text, stream, gotime.format_ns(time_ns), attrs)
 
@@ -89,6 +90,7 @@ class JsonLogParser:
             return None
 
     def parse_all(self, lines: list[bytes]) -> list[JsonLogRecord]:
+        """Parse the lines in order, skipping damaged ones."""
         try:
             return self._list_decoder.decode(b"[%b]" % b",".join(lines))
         except msgspec.DecodeError:

@@ -90,6 +90,7 @@ class LogQueue:
                 os.close(fd)
 
     def count_unread_bytes(self) -> int:
+        """Return the size of the segments from `position` on, including their header lines."""
         first, offset = self.position
         numbers = [number for number in self._list_segments() if number >= first]
         return sum((self._directory / str(number)).stat().st_size for number in numbers) - offset
@@ -125,6 +126,7 @@ class LogQueue:
             os.close(lock_fd)
 
     def _list_segments(self) -> list[int]:
+        """Return the numbers of the segment files, in ascending order."""
         return sorted(int(path.name) for path in self._directory.iterdir() if path.name.isdecimal())
 
 

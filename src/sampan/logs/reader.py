@@ -53,7 +53,11 @@ def read_log(
     stdout: bool = True,
     stderr: bool = True,
 ) -> Iterator[list[JsonLogRecord]]:
-    """Yield batches of the records that are in the log now, oldest first. `tail` None means all."""
+    """Yield non-empty batches of the records that are in the log now, oldest first.
+
+    A `tail` of None or below 0 means all, and a time of 0 means no limit. Rotated files are
+    included, and damaged lines are skipped. Ends at the first selected record after `until_ns`.
+    """
     record_filter = _RecordFilter(since_ns, until_ns, stdout, stderr)
     segments = open_segments(path)
     parser = JsonLogParser()
@@ -110,6 +114,7 @@ def _seek_since(segments: list[Segment], since_ns: int) -> list[Segment]:
 
 
 def _skip_lines(batches: Iterator[list[bytes]], skip: int) -> Iterator[list[bytes]]:
+    """Yield the batches without the first `skip` lines; wholly skipped batches are omitted."""
     for batch in batches:
         if skip >= len(batch):
             skip -= len(batch)
@@ -185,7 +190,7 @@ class _Follower:
         self._close_skipped()
 
     def _close_skipped(self) -> None:
-        """Close the files that aren't to be read; if that includes the newest, seek to its end."""
+        """Close the files that aren't to be read, except the newest, which is read from its end."""
         if self._segments and self._segments[-1] not in self._lines_to_skip:
             self._segments[-1].seek_tail(0)
         keep = [s for s in self._segments if s in self._lines_to_skip or s is self._segments[-1]]

@@ -183,7 +183,11 @@ class LogSender:
             return True
 
     async def run(self, should_continue: Callable[[], bool]) -> None:
-        """Deliver all queues until `should_continue`, polled every `TICK_S`, returns False."""
+        """Deliver all queues until `should_continue`, polled every `TICK_S`, returns False.
+
+        New queues are found by the `wake` FIFO and by scanning. On exit, all deliveries are
+        stopped.
+        """
         loop = asyncio.get_running_loop()
         wake_fd = os.open(self._root / "wake", os.O_RDWR | os.O_NONBLOCK)
         loop.add_reader(
@@ -262,7 +266,11 @@ async def _serve(root: Path, daemon: socket.socket) -> None:
 
 
 def main(root: Path, procs_files: list[str]) -> None:
-    """Join the cgroups, take over from the previous sender, and deliver."""
+    """Join the cgroups, take over from the previous sender, and deliver; never returns.
+
+    Points `root/sender` at this process and waits for the lock on `root`. Failures to join a cgroup
+    or to set the process name are ignored.
+    """
     for procs_file in procs_files:
         with suppress(OSError):
             Path(procs_file).write_text("0")

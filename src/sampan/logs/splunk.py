@@ -40,7 +40,11 @@ class _DriverInitError(InvalidArgument):
 
 
 def check_start_options(options: Mapping[str, str]) -> None:
-    """Check the options that dockerd checks at a container's start only. Raises InvalidArgument."""
+    """Check the options that dockerd checks only when a container starts.
+
+    Raises InvalidArgument for a missing or invalid URL or token, an unreadable CA file, or an
+    invalid boolean, gzip level or format.
+    """
     if "splunk-url" not in options:
         raise _DriverInitError("splunk: splunk-url is expected")
     _parse_url(options["splunk-url"])
@@ -115,6 +119,7 @@ def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> di
         },
         "token": options["splunk-token"],
         "common": common,
+        # The event format: inline, json or raw.
         "form": options.get("splunk-format", "inline"),
         "tag": "" if options.get("tag") == "" else tags.render_tag(options, context),
         "attrs": tags.select_attributes(options, context),
@@ -122,6 +127,7 @@ def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> di
         if parse_bool_option(options.get("splunk-gzip", ""))
         else None,
         "channel": parse_bool_option(options.get("splunk-index-acknowledgment", "")),
+        # The flush interval.
         "every_s": FLUSH_INTERVAL_S,
     }
 

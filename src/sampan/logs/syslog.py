@@ -46,7 +46,7 @@ _FACILITIES = {
 
 
 def check_options(options: Mapping[str, str]) -> None:
-    """Raise InvalidArgument for options that can't be used."""
+    """Raise InvalidArgument for an invalid address, facility or format."""
     parse_address(options.get("syslog-address", ""))
     parse_facility(options.get("syslog-facility", ""))
     if options.get("syslog-format", "") not in _FORMATS:
@@ -113,6 +113,7 @@ def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> di
 
 class SyslogDestination(SocketDestination):
     def encode(self, line: QueuedLine) -> list[bytes]:
+        """Return the line as one message in the configured format, with its time in local time."""
         log_format = self.settings["format"]
         tag = self.settings["tag"]
         pid = self.settings["pid"]

@@ -71,7 +71,7 @@ SAMPLE_CONTEXT = LogTagContext(
 
 class BadTag(InvalidArgument):
     def __init__(self, reason: str) -> None:
-        # Parsing doesn't know the name.
+        # Parse errors omit the template's name.
         message = reason.replace("template: :", "template: log-tag:", 1)
         super().__init__(f"failed to initialize logging driver: {message}")
 

@@ -132,7 +132,10 @@ def decode(data: bytes) -> ImageSpec:
 
 
 def _normalize_document(document: dict[str, Any]) -> dict[str, Any]:
-    """Return an image's config document without nulls and with old forms updated."""
+    """Return an image's config document without nulls and with old forms updated.
+
+    Nulls are removed at the top level and within `config`, `history` and `rootfs`.
+    """
     normalized = _drop_null_values(document)
     config = normalized.get("config")
     if isinstance(config, dict):

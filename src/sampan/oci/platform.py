@@ -69,13 +69,17 @@ class PlatformMismatch(NotFound):
 
 
 def host_platform() -> Platform:
+    """Return linux with this machine's architecture in Go's naming; an unknown name is kept."""
     machine = os.uname().machine
     architecture, variant = _ARCHITECTURES.get(machine, (machine, ""))
     return Platform(os="linux", architecture=architecture, variant=variant)
 
 
 def normalize_platform(platform: Platform) -> Platform:
-    """Return a platform's normal form: x86_64 is amd64, arm64/v8 is arm64, arm is arm/v7."""
+    """Return a platform's normal form: x86_64 is amd64, arm64/v8 is arm64, arm is arm/v7.
+
+    amd64/v1 is amd64. OS and architecture are lower-cased, and the feature lists are dropped.
+    """
     architecture, default_variant = _ARCHITECTURES.get(
         platform.architecture.lower(), (platform.architecture.lower(), "")
     )

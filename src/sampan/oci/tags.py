@@ -18,7 +18,10 @@ _FIXED_NUMBERS = {"minor": 1, "patch": 2}
 
 
 def make_sort_key(tag: str) -> list[tuple[int, int, str]]:
-    """Return a sort key that compares numbers numerically and puts pre-releases first."""
+    """Return a sort key that compares numbers numerically and puts pre-releases first.
+
+    Case, separators and a leading `v` are ignored.
+    """
     tokens = re.findall(r"\d+|[a-z]+", re.sub(r"^v(?=\d)", "", tag.lower()))
     key = [
         (2, int(token), "")
@@ -67,6 +70,7 @@ def _make_version_regex(version: re.Match[str], fixed: int) -> str:
 
 
 def _escape_suffix(suffix: str | None) -> str:
+    """Escape the dots of a tag's suffix for use in a regex; None gives ""."""
     return (suffix or "").replace(".", r"\.")
 
 

@@ -110,7 +110,7 @@ class _TokenResponse(msgspec.Struct, frozen=True):
 
 
 class Token(msgspec.Struct, frozen=True):
-    """A bearer token. `refresh` is set only if an offline token was requested and granted."""
+    """A bearer token. `refresh_token` is set only if an offline token was granted."""
 
     value: str
     expires_s: float

@@ -104,7 +104,10 @@ class Registries:
             await client.close()
 
     async def discover(self, endpoint: RegistryEndpoint) -> tuple[Challenge, ...]:
-        """Return an endpoint's challenges, cached; empty if it has none. Raises Unreachable."""
+        """Return an endpoint's challenges, cached for five minutes; empty if it has none.
+
+        Requests `/v2/`; any status other than 401 means no challenges. Raises Unreachable.
+        """
         cached = self._discovery_cache.get(endpoint.base)
         if cached is None or not self.is_discovery_cached(endpoint):
             async with self.transport.request("GET", f"{endpoint.base}/v2/") as response:
@@ -357,6 +360,10 @@ class Repository:
     async def _send_once(
         self, stack: AsyncExitStack, request: "_Request", url: str, authorization: str | None
     ) -> aiohttp.ClientResponse:
+        """Send the request once, and return the response, which stays open until `stack` closes.
+
+        Any response clears `_may_be_stale`. Raises Unreachable.
+        """
         headers = request.headers | ({"Authorization": authorization} if authorization else {})
         response = await stack.enter_async_context(
             self._registries.transport.request(

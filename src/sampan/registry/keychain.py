@@ -55,7 +55,10 @@ def parse_auth_header(value: str | None) -> Credentials:
 
 
 def parse_config_header(value: str | None) -> dict[str, Credentials]:
-    """Decode `X-Registry-Config` (build) into credentials by host; {} if it is invalid."""
+    """Decode `X-Registry-Config` (build) into credentials by host; {} if it is invalid.
+
+    Raises ValueError if an entry has a bad `auth`.
+    """
     try:
         decoded = msgspec.json.decode(_decode_base64(value or ""), type=dict[str, _AuthConfig])
     except (ValueError, msgspec.MsgspecError):

@@ -21,7 +21,7 @@ MAX_LIST_BYTES = 128 << 20  # total of all pages
 
 
 class ListPage(msgspec.Struct, frozen=True):
-    """`following` is the next page's URL, or "" if the registry names none."""
+    """`next_url` is the next page's URL, or "" if the registry names none."""
 
     body: bytes
     following: str

@@ -96,7 +96,11 @@ class BlobPusher:
     async def upload(
         self, digest: Digest, size_bytes: int, open_blob: Callable[[], BinaryIO], progress: Progress
     ) -> None:
-        """Send a blob. Raises ErrorResponse, Unreachable after the last attempt."""
+        """Upload a blob from the file that `open_blob` opens, again for each attempt.
+
+        `progress` gets the bytes sent so far. Raises ErrorResponse, Unreachable after the last
+        attempt.
+        """
 
         async def chunks() -> AsyncGenerator[bytes, None]:
             with ExitStack() as stack:  # closes the file even if the open is cancelled
@@ -128,7 +132,10 @@ class BlobPusher:
         await self._upload_once(digest, size_bytes, chunks, progress)
 
     async def put_manifest(self, target: str, data: bytes, media_type: str) -> None:
-        """Store a manifest under a tag or its digest: the commit point of a push."""
+        """Store a manifest under a tag or its digest: the commit point of a push.
+
+        Temporary failures are retried. Raises ErrorResponse, Unreachable.
+        """
         async with self._repository.request(
             "PUT",
             f"manifests/{target}",
@@ -193,7 +200,10 @@ class BlobPusher:
             return _read_location(response)
 
     async def _complete_session(self, location: str, digest: Digest) -> None:
-        """Complete the upload session with the blob's digest."""
+        """Complete the upload session with the blob's digest, without a retry.
+
+        Raises ErrorResponse, Unreachable.
+        """
         separator = "&" if "?" in location else "?"
         async with self._repository.request(
             "PUT",

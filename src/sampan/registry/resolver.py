@@ -64,7 +64,7 @@ class ManifestBlob(msgspec.Struct, frozen=True):
 
 
 class ResolvedManifest(msgspec.Struct, frozen=True):
-    """`top` is the root manifest or index; `manifest` is the selected platform's."""
+    """`root` is the root manifest or index; `manifest` is the selected platform's."""
 
     reference: Reference
     repository: Repository

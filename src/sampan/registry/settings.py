@@ -59,7 +59,10 @@ class RegistryEndpoint(Struct, frozen=True):
 
 
 def check_registry_settings(settings: RegistrySettings) -> None:
-    """Raise InvalidArgument for an invalid mirror or registry name."""
+    """Raise InvalidArgument for an invalid mirror or registry name.
+
+    An insecure registry is only checked for an HTTP(S) scheme, which it must not have.
+    """
     for mirror in (
         *settings.mirrors,
         *(mirror for mirrors in settings.mirrors_of.values() for mirror in mirrors),
@@ -92,7 +95,11 @@ def check_host(name: str) -> None:
 
 
 def is_insecure(settings: RegistrySettings, host: str) -> bool:
-    """Return whether a host, with or without a port, may be used without verified TLS."""
+    """Return whether a host, with or without a port, may be used without verified TLS.
+
+    True for `localhost`, a listed host, and a literal address on loopback or in a listed CIDR. Host
+    names are not resolved.
+    """
     name, _ = split_port(host)
     if name == "localhost" or host in settings.insecure or name in settings.insecure:
         return True

@@ -309,7 +309,10 @@ async def read_limited(response: aiohttp.ClientResponse, limit: int) -> bytes:
 
 
 def resolve_location(url: str, location: str) -> str:
-    """Resolve a response's Location header against the request's `url`."""
+    """Resolve a response's Location header against the request's `url`.
+
+    A target with the same origin keeps the spelling of the host and port in `url`.
+    """
     target = parse_url(url).join(parse_url(location))
     if is_same_origin(target, base := parse_url(url)):  # keep our spelling, which certs.d uses
         return f"{url.partition('/')[0]}//{base.raw_authority}{target.raw_path_qs}"

@@ -78,7 +78,10 @@ def make_call_error(code: Code, message: str, details: Sequence[AnyValue] = ()) 
 
 
 def make_status(error: SampanError) -> Status:
-    """Convert an error and its hint to a gRPC status. Unmapped error types become UNKNOWN."""
+    """Convert an error and its hint to a gRPC status; a CallFailed keeps its own.
+
+    The message is "message (hint)". Unmapped error types become UNKNOWN.
+    """
     if isinstance(error, CallFailed):
         return error.status
     code = next((_CODES[kind] for kind in type(error).__mro__ if kind in _CODES), Code.UNKNOWN)

@@ -234,6 +234,7 @@ class GrpcConnection(asyncio.Protocol):
         self._flush()
 
     def eof_received(self) -> bool:
+        """Return False, so that the transport closes at EOF."""
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:

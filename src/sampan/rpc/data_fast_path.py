@@ -35,7 +35,11 @@ class DataFrameSplitter:
         self._unacknowledged: dict[int, int] = {}  # stream id -> unacknowledged bytes
 
     def split(self, data: bytes, is_open: Callable[[int], bool]) -> Iterator[tuple[int, bytes]]:
-        """Yield (stream id, payload) for DATA, (0, frames) for h2. Raises FlowControlExceeded."""
+        """Yield (stream id, payload) for plain DATA of open streams, and (0, frames) for h2.
+
+        An incomplete frame is kept for the next call. From an oversized frame on, everything goes
+        to h2. Raises FlowControlExceeded.
+        """
         data = self._partial + data if self._partial else data
         self._partial = b""
         end = len(data)

@@ -85,6 +85,7 @@ class GrpcStream:
         self._changed.set()
 
     def on_end(self) -> None:
+        """Mark the peer's side as ended, and wake the reader."""
         self._ended = True
         self._changed.set()
 

@@ -18,7 +18,7 @@ _CHUNK_BYTES = 1 << 20
 
 
 class Tunnel:
-    """A carrier of bytes that stands in for an upgraded socket (`UpgradedSocket`)."""
+    """Base class for byte streams that replace an upgraded socket (`UpgradedSocket`)."""
 
     def __init__(self) -> None:
         self._transport: _Transport | None = None
@@ -30,6 +30,7 @@ class Tunnel:
         return self._transport, b"", False
 
     def connection_lost(self, exc: Exception | None, /) -> None:
+        """Complete `disconnected`, unless it is done; `exc` is ignored."""
         if not self.disconnected.done():
             self.disconnected.set_result(None)
 
@@ -59,13 +60,13 @@ class Tunnel:
         raise NotImplementedError
 
     async def _read(self, transport: "_Transport") -> None:
-        """Pass the carrier's bytes to the transport's protocol until the carrier ends or fails."""
+        """Pass received bytes to the transport's protocol until the tunnel ends or fails."""
         with suppress(SampanError, OSError):  # an error ends the connection
             while (data := await self.receive()) is not None:
                 transport.protocol.data_received(data)
 
     async def _write(self, transport: "_Transport") -> None:
-        """Send the transport's queued bytes, in chunks, until it closes or the carrier fails."""
+        """Send the transport's queued bytes, in chunks, until it closes or the tunnel fails."""
         with suppress(SampanError, OSError):
             while (data := await transport.get_outgoing()) is not None:
                 for start in range(0, len(data), _CHUNK_BYTES):
@@ -135,7 +136,7 @@ class _Transport(asyncio.Transport):
         return await self._outgoing.get()
 
     def record_sent(self, size_bytes: int) -> None:
-        """Count the bytes as sent, and resume the protocol's writing if the queue is short."""
+        """Count the bytes as sent, and resume a paused protocol below half of HIGH_WATER_BYTES."""
         self._queued_bytes -= size_bytes
         if self._paused and self._queued_bytes < HIGH_WATER_BYTES // 2:
             self._paused = False

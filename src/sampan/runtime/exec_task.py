@@ -37,9 +37,11 @@ class ExecTask(Collaborator):
         return await asyncio.shield(self.exit_code)
 
     async def resize(self, rows: int, columns: int) -> None:
+        """Ask the monitor to resize the process's terminal."""
         await self.call("resize", exec=self.id, rows=rows, columns=columns)
 
     async def kill(self, signal_number: int) -> None:
+        """Ask the monitor to send a signal to the process."""
         await self.call("kill", exec=self.id, signal=signal_number)
 
 

@@ -42,7 +42,7 @@ def extract_cause(text: str, command: str) -> str:
     Colors, timestamps and runc's prefixes are removed. Empty output gives "unknown failure".
     """
     last_line = text.strip().splitlines()[-1].strip() if text.strip() else "unknown failure"
-    # Crun adds them on a terminal.
+    # On a terminal, crun adds colors and a timestamp.
     last_line = _TIMESTAMP_PATTERN.sub("", _COLOR_CODE_PATTERN.sub("", last_line))
     if match := _NOT_FOUND_PATTERN.search(last_line):
         name = match["name"] or ""

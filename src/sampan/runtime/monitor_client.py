@@ -95,7 +95,10 @@ class Zygote:
                 process.wait()
 
     def _retire(self) -> None:
-        """Close the zygote's channel, so that it serves its pending requests and exits."""
+        """Close the zygote's channel, so that it serves its pending requests and exits.
+
+        Does not wait. The process stays in `_retired` until it has exited; exited ones are reaped.
+        """
         if self._channel is not None:
             self._channel.close()
         processes = filter(None, (*self._retired, self._process))

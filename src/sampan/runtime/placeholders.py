@@ -157,6 +157,7 @@ def _is_placeholder_directory(
 
 
 def _is_our_mtab(path: Path) -> bool:
+    """Return whether `path` is a symlink to /proc/mounts."""
     try:
         return path.readlink() == Path(MTAB_TARGET)
     except OSError:
@@ -169,6 +170,7 @@ def _find_in_lowers(lowers: Sequence[Path], path: str) -> os.stat_result | None:
 
 
 def _lstat(path: Path) -> os.stat_result | None:
+    """Return the path's lstat, or None if it or a parent directory is missing."""
     try:
         return path.lstat()
     except (FileNotFoundError, NotADirectoryError):

@@ -1,7 +1,7 @@
 """Rootless mode: make an unprivileged process root in its own user and mount namespaces.
 
 The account maps to root, and its ranges in /etc/subuid and /etc/subgid map to IDs from 1. The
-namespaces exist as long as a daemon, a monitor or the process that holds the ports is in them, and
+namespaces exist as long as a daemon, a monitor or the port driver is in them, and
 the next daemon joins them. It identifies them by a mount that only they have: the engine's network
 namespace. There is no PID file that could become stale.
 
@@ -45,8 +45,8 @@ class NoUserNamespaces(Unsupported):
 def enter_namespaces(netns: Path) -> None:
     """Join the namespaces in which `netns` is mounted, or create them and `netns`.
 
-    Also mounts the delegated cgroup, first requesting a systemd scope if needed. Raises
-    Unsupported.
+    Also mounts the delegated cgroup, first requesting a systemd scope if needed, and clears the
+    `read_privileges` cache. Raises Unsupported.
     """
     if not list_delegated_cgroups():
         _request_systemd_scope()
@@ -88,7 +88,11 @@ def _is_in_engine_namespaces(pid: int, netns: Path) -> bool:
 
 
 def create_namespaces() -> None:
-    """Move this process into new user and mount namespaces, as their root. Raises Unsupported."""
+    """Move this process into new user and mount namespaces, as their root.
+
+    Maps the subordinate IDs with newuidmap and newgidmap, and makes all mounts slaves. Raises
+    Unsupported.
+    """
     ids = resolve_rootless_ids()
     script = " && ".join(
         ["read _", _render_mapping("newuidmap", ids.uids), _render_mapping("newgidmap", ids.gids)]
@@ -129,7 +133,10 @@ def _create_netns(path: Path) -> None:
 
 
 def list_delegated_cgroups() -> list[Path]:
-    """Return this process's v2 cgroup and its ancestors, as far as they are writable."""
+    """Return this process's v2 cgroup and its ancestors, as far as they are writable.
+
+    The innermost comes first. Returns [] without cgroup v2.
+    """
     layout = CgroupLayout.detect()
     _, separator, group = Path("/proc/self/cgroup").read_text().rpartition("0::/")
     if layout.unified is None or not separator:

@@ -52,6 +52,7 @@ class SealedPrograms:
         return cached[1]
 
     def close(self) -> None:
+        """Close all cached descriptors, and empty the cache."""
         for path in list(self._cache):
             self._evict(path)
 

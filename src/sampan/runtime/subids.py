@@ -107,7 +107,10 @@ def resolve_rootless_ids(etc: Path = ETC_DIR) -> IdMap:
 
 
 def check_remap(text: str, etc: Path = ETC_DIR) -> None:
-    """Check a `userns-remap` setting, creating nothing. Raises InvalidArgument, NotFound."""
+    """Check a `userns-remap` setting, creating nothing; `default` is always accepted.
+
+    Raises InvalidArgument, NotFound.
+    """
     if text != DEFAULT_REMAP:
         resolve_remap(text, lambda _: None, etc)
 

@@ -326,6 +326,7 @@ class ContentStore:
         self.path(digest).unlink(missing_ok=True)
 
     def list(self) -> Iterator[Digest]:
+        """Yield the digests of all committed blobs, in no particular order."""
         for path in self._blobs.iterdir():
             yield Digest(SHA256_PREFIX + path.name)
 

@@ -1,7 +1,8 @@
 """Mark-and-sweep garbage collection of unreferenced blobs and snapshots.
 
 The roots are images (config, manifest, layer blobs and chains), everything reachable from named
-root manifests, pruned images in the trash, the snapshots that `active` returns, and all leases.
+root manifests, pruned images in the trash, the snapshots that `list_active` returns, and all
+leases.
 
 The mark phase reads the roots once. The sweep checks and removes each candidate under the lease
 lock, so an operation that leases an object and then finds it present can rely on it. The content
@@ -40,8 +41,8 @@ class CollectedGarbage(Struct, frozen=True):
 class GarbageCollector(StoreUser, kw_only=True):
     """Deletes unreferenced blobs and snapshots. Thread-safe; collections are serialized.
 
-    `active` names the active snapshots in use (containers, build steps). `by_layer` are documents
-    whose ids are diff ids; a full collection removes those of layers that no image has.
+    `list_active` names the active snapshots in use (containers, build steps). `layer_documents` are
+    documents whose ids are diff ids; a full collection removes those of layers that no image has.
     """
 
     active: Callable[[], Iterable[str]]
@@ -51,7 +52,7 @@ class GarbageCollector(StoreUser, kw_only=True):
     def collect(self, *, only_released: bool = False) -> CollectedGarbage:
         """Delete unreferenced blobs and snapshots, and expired partial downloads. Blocks.
 
-        `only_released` considers only released parts, and skips the `by_layer` documents.
+        `only_released` considers only released parts, and skips the `layer_documents`.
         """
         with self._lock, self.leases.collecting():
             # List the candidates before marking, so that nothing created in between is swept.
@@ -75,7 +76,7 @@ class GarbageCollector(StoreUser, kw_only=True):
                 snapshot.key: snapshot for snapshot in candidates
             }
             marked = self._mark([*digests, *(LAYER_PREFIX + key for key in snapshots_by_key)])
-            # Late documents.
+            # A full collection also retains everything that root manifests reach now.
             marked.update(() if only_released else self.images.root_manifests.walk_all())
             removed, snapshot_bytes = self._sweep_snapshots(snapshots_by_key, marked)
             blobs, blob_bytes = self._sweep_content(digests, marked)
@@ -105,7 +106,7 @@ class GarbageCollector(StoreUser, kw_only=True):
         )
 
     def _sweep_documents(self) -> None:
-        """Delete the `by_layer` documents of layers that no image has."""
+        """Delete the `layer_documents` of layers that no image has."""
         for documents in self.by_layer:
             if unused := set(documents.list_ids("")):
                 for image in self.images.list():
@@ -128,7 +129,7 @@ class GarbageCollector(StoreUser, kw_only=True):
         )
         removed: dict[str, Path] = {}
         deletions = []
-        # Starts none before there is work.
+        # The pool starts no thread until there is work.
         with ThreadPoolExecutor(_DELETE_THREADS, "gc") as threads:
             for start in range(0, len(garbage), _UNLINK_BATCH_SIZE):
                 unlinked = self._unlink(garbage[start : start + _UNLINK_BATCH_SIZE])

@@ -38,7 +38,10 @@ class Image(Struct, frozen=True):
 
 
 class NamedImage(Struct, frozen=True):
-    """An image with the manifest or index it was published as (`top`, see root_manifests.py)."""
+    """An image with the digest of the manifest or index that it was published as.
+
+    See root_manifests.py.
+    """
 
     image: Image
     top: Digest | None = None
@@ -86,6 +89,7 @@ def to_row(image: Image) -> tuple[Any, ...]:
 
 
 def from_row(row: sqlite3.Row | tuple[Any, ...], spec: ImageSpec) -> Image:
+    """Build an Image from its parsed config and a row in the order of `COLUMNS`."""
     return Image(
         id=row[0],
         spec=spec,

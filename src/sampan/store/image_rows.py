@@ -129,6 +129,7 @@ class ImageRows:
         return self._select("WHERE parent = ? ORDER BY created_ns", (image_id,))
 
     def find_parent(self, image: Image) -> Image | None:
+        """Return the image's parent, or None if it has none or the parent is gone."""
         return next(iter(self._select("WHERE id = ?", (image.parent,))), None)
 
     def list_names(self, image_id: Digest) -> Sequence[Reference]:

@@ -88,6 +88,7 @@ class ImageUses:
             return set(self._visible)
 
     def is_owned(self, image: str) -> bool:
+        """Return whether the image exists and is owned by a user."""
         with self._synced():
             return image in self._referrers and self._referrers[image].is_owned
 
@@ -109,6 +110,7 @@ class ImageUses:
             return released
 
     def _list_parts(self, keys: Iterable[str]) -> set[str]:
+        """Return the parts of these referrers, skipping unknown keys. The caller holds the lock."""
         return {
             part for key in keys if key in self._referrers for part in self._referrers[key].parts
         }

@@ -97,8 +97,9 @@ class ImageStore(ImageRows):
         """Record `members` as the platforms of `top`; return the best image for this host.
 
         `members` maps manifest digests to image IDs; earlier members remain. `top` gets the `tags`,
-        and a repository digest in each of `repositories`. All documents must be in the content
-        store, under a lease. Raises NoSuchImage.
+        and a repository digest in each of `repositories`. Released members become owned again; only
+        `by_user` updates LastTagTime. All documents must be in the content store, under a lease.
+        Raises NoSuchImage.
         """
         with self._publish_lock:
             existing = {
@@ -135,7 +136,10 @@ class ImageStore(ImageRows):
                 remove_member(cursor, top, image, host_image_id)
 
     def untag(self, reference: Reference) -> None:
-        """Remove a tag or a name@digest. Idempotent; the image is retained."""
+        """Remove a tag (default `latest`) or a name@digest. Idempotent; the image is retained.
+
+        Also deletes superseded, unnamed root manifests.
+        """
         with self._database.transaction() as cursor:
             if reference.digest is not None:
                 cursor.execute(

@@ -131,6 +131,10 @@ class _ResumingReader:
         self._pipe = pipe
 
     def read(self, size: int, /) -> Bytes:
+        """Return up to `size` bytes from the partial file, or from the pipe once that is read.
+
+        Raises Cancelled if the pipe was aborted, and DataLoss if the partial file is too short.
+        """
         if not self._remaining_bytes:
             return self._pipe.read(size)
         if self._pipe.aborted:
@@ -308,7 +312,10 @@ class LayerIngest:
 
     @contextmanager
     def _read_ahead(self, plain: Readable) -> Iterator[Readable]:
-        """Yield a reader of `plain` that another thread fills in advance."""
+        """Yield a reader of `plain` that another thread fills in advance.
+
+        An error in the block or the thread fails the whole ingest. The thread is joined on exit.
+        """
 
         def work() -> None:
             while chunk := plain.read(CHUNK):

@@ -162,7 +162,10 @@ class Database:
             return self._reader.execute(statement, values).fetchall()
 
     def watch(self, columns: Mapping[str, Sequence[str]]) -> None:
-        """Start collecting the old and new values of these columns, for `drain_changed`."""
+        """Start collecting the old and new values of these columns, for `drain_changed`.
+
+        `columns` is by table. Creates temporary triggers, and turns on `recursive_triggers`.
+        """
         events = {"INSERT": ["new"], "UPDATE": ["old", "new"], "DELETE": ["old"]}
         with self._write_lock:
             self._connection.create_function("note", 1, self._changed.add)

@@ -16,7 +16,10 @@ from sampan.store.metadata import Database, Documents
 
 
 class PrunedImage(msgspec.Struct, frozen=True):
-    """The rows of one image and of its other platforms, by table (schema.py)."""
+    """The rows of one image and of its other platforms, by table (schema.py).
+
+    `parts` are the blobs and layers that they use (image_uses.py).
+    """
 
     images: frozenset[tuple[str, bytes | None, bytes, str | None, int, str | None, int, int, int]]
     image_refs: frozenset[tuple[str, str, str | None]]

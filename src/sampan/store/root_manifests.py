@@ -182,7 +182,7 @@ class RootManifests:
     def _read_links(self, digest: Digest) -> _Links:
         """Return the manifests and blobs that the document with this digest refers to, cached.
 
-        A missing or unparsable document has no links.
+        A missing or unparsable document has no references.
         """
         links = self._links_cache.get(digest)
         if links is None:

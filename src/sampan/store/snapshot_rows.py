@@ -81,6 +81,7 @@ class SnapshotRows:
         return next(iter(self._database.query(_SELECT_ROW_SQL, (key,))), None)
 
     def _get_row(self, key: str) -> Row:
+        """Return a snapshot's row. Raises SnapshotNotFound."""
         row = self._find_row(key)
         if row is None:
             raise SnapshotNotFound(key)
@@ -90,6 +91,7 @@ class SnapshotRows:
         return self._find_row(key) is not None
 
     def get(self, key: str) -> Snapshot:
+        """Return a snapshot's record. Raises SnapshotNotFound."""
         return _parse_row(self._get_row(key))
 
     def get_parent(self, key: str) -> SnapshotKey | None:
@@ -117,9 +119,11 @@ class SnapshotRows:
         yield from map(_parse_row, rows)
 
     def _locate_files(self, directory: str) -> Path:
+        """Return the `fs` subdirectory of the snapshot directory with this name."""
         return self._root / directory / "fs"
 
     def _get_directory(self, key: str) -> str:
+        """Return the name of a snapshot's directory. Raises SnapshotNotFound."""
         return self._get_row(key)[3]
 
     def _read_chain(self, key: str) -> list[Row]:
@@ -176,4 +180,5 @@ def _parse_row(row: Row) -> Snapshot:
 
 
 def measure_usage(path: Path) -> Usage:
+    """Return the apparent size of a tree's regular files, each inode once, and its entry count."""
     return Usage(*measure_files(path))

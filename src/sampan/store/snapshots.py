@@ -66,7 +66,7 @@ _VOLATILE_MARKER = "work/incompat/volatile"
 
 
 class LayerStage(Struct, frozen=True):
-    """An empty directory to extract a layer into; no snapshot yet."""
+    """A staging directory to extract a layer into; it is not a snapshot yet."""
 
     key: SnapshotKey
     path: Path

@@ -137,5 +137,6 @@ class Unpacker:
 
 
 def _check_diff_id(actual: Digest | None, expected: Digest) -> None:
+    """Raise DataLoss unless the diff IDs are equal."""
     if actual != expected:
         raise DataLoss(f"layer has diff id {actual}, expected {expected}")

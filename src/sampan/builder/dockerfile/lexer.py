@@ -47,7 +47,10 @@ class LogicalLine(Struct, frozen=True):
 
 
 class LexResult(Struct, frozen=True):
-    """`gaps` are the last lines of instructions that have empty lines inside."""
+    """A lexed Dockerfile.
+
+    `empty_continuations` are the last lines of instructions that contain empty lines.
+    """
 
     lines: tuple[LogicalLine, ...]
     escape: str
@@ -120,7 +123,7 @@ class _LineReader:
         """Yield each instruction with its continuation lines joined and heredocs read.
 
         Each carries the comment above it. Instructions with empty continuation lines are added to
-        `gaps`.
+        `empty_continuations`.
         """
         while self._next_index < len(self._physical):
             start = self._next_index
@@ -150,7 +153,7 @@ class _LineReader:
     def _join_continuations(self, line: str) -> str:
         """Return the line with its continuation lines, which are consumed.
 
-        Comments and empty lines are skipped; an empty line sets `_has_gap`.
+        Comments and empty lines are skipped; an empty line sets `_has_empty_line`.
         """
         text, is_continued = self._strip_continuation(line)
         self._has_gap = False
@@ -176,7 +179,8 @@ class _LineReader:
     def _read_heredocs(self, text: str, start: int) -> tuple[Heredoc, ...]:
         """Consume the heredocs that the instruction `text`, at line index `start`, opens.
 
-        Only RUN, COPY and ADD take heredocs, also after ONBUILD.
+        Only RUN, COPY and ADD take heredocs, also after ONBUILD. Raises DockerfileSyntax for an
+        unterminated heredoc.
         """
         if "<<" not in text or not _TAKES_HEREDOC.match(text):
             return ()
@@ -195,7 +199,7 @@ class _LineReader:
     def _read_heredoc_body(self, name: str, *, strip_tabs: bool, start: int) -> str:
         """Consume lines through the terminator `name` and return those before it.
 
-        Raises DockerfileSyntax if the terminator is missing.
+        `strip_tabs` removes leading tabs. Raises DockerfileSyntax if the terminator is missing.
         """
         body: list[str] = []
         while self._next_index < len(self._physical):

@@ -141,7 +141,10 @@ def make_warning(rule: LintRule, where: SourceRange, *message_args: object) -> L
 
 
 def _check_lines(file: Dockerfile) -> Iterator[LintWarning]:
-    """Lint a Dockerfile's continuations, keyword casing, single lines and comments."""
+    """Lint a Dockerfile's continuations, keyword casing, single lines and comments.
+
+    Casing is checked only from the first FROM on.
+    """
     for where in file.gaps:
         yield make_warning(LintRule.NoEmptyContinuation, where)
     first = next(index for index, node in enumerate(file.nodes) if node.keyword == "FROM")
@@ -191,7 +194,10 @@ def _check_port(node: ParsedLine, word: str) -> Iterator[LintWarning]:
 
 
 def _check_description(node: ParsedLine, stage_name: str) -> Iterator[LintWarning]:
-    """Warn of a comment above a named stage or an ARG that doesn't begin with its name."""
+    """Warn of a comment above a named stage or an ARG that doesn't begin with its name.
+
+    Only the comment's last line counts. With several ARG names, any of them is accepted.
+    """
     if not node.comment:
         return
     names = []
@@ -261,7 +267,10 @@ def _check_platform(stage: DockerfileStage) -> Iterator[LintWarning]:
 def _check_base(
     stage: DockerfileStage, declared: Mapping[str, str], defaults: Mapping[str, str], escape: str
 ) -> Iterator[LintWarning]:
-    """Warn if FROM uses undefined ARGs, or names no valid image with their defaults."""
+    """Warn if FROM uses undefined ARGs, or names no valid image with their defaults.
+
+    Undefined ARGs in `--platform` count too. A base name that fails to expand is not validated.
+    """
     base = stage.base
     for word in (base.base, base.platform):
         missed: dict[str, str] = {}

@@ -123,6 +123,7 @@ def _split_at_blanks(arguments: _Arguments) -> SplitArguments:
 
 
 def _split_json_or_words(arguments: _Arguments) -> SplitArguments:
+    """Return a JSON list's items and True, or else the words of the text and False."""
     value = _find_json_list(arguments)
     return (arguments.rest.split(), False) if value is None else (value, True)
 
@@ -165,7 +166,10 @@ def _split_names(arguments: _Arguments) -> SplitArguments:
 
 
 def _split_healthcheck(arguments: _Arguments) -> SplitArguments:
-    """Split HEALTHCHECK's arguments into the type (CMD or NONE) and the command."""
+    """Split HEALTHCHECK's arguments into the type (CMD or NONE) and the command.
+
+    A JSON command is split into words and marked as JSON; shell form remains a single word.
+    """
     parts = arguments.rest.split(maxsplit=1)
     if len(parts) < 2:
         return parts, False

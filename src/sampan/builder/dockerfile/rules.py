@@ -151,7 +151,10 @@ class RuleSelection(Struct, frozen=True):
     is_error: bool = False
 
     def is_enabled(self, rule: LintRule) -> bool:
-        """Return whether the rule is to be reported."""
+        """Return whether to report the rule.
+
+        An experimental rule must be enabled; any other is reported unless skipped.
+        """
         if rule.experimental:
             return bool(self.experimental & {_ALL, rule.name})
         return not self.skipped & {_ALL, rule.name}
@@ -176,7 +179,10 @@ class RuleSelection(Struct, frozen=True):
 
 
 def parse_checks(text: str) -> RuleSelection:
-    """Parse the value of a `check` directive. Raises BadCheck."""
+    """Parse the `skip`, `experimental` and `error` options of a `check` directive.
+
+    The last value of a repeated option wins. Rule names are not validated. Raises BadCheck.
+    """
     names: dict[str, frozenset[str]] = {"skip": frozenset(), "experimental": frozenset()}
     is_error = False
     for option in filter(None, (part.strip() for part in text.split(";"))):

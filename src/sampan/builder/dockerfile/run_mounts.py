@@ -92,7 +92,10 @@ _CLIENT_PROVIDED_KINDS = (MountKind.SECRET, MountKind.SSH)
 
 
 def read_mount(text: str) -> MountFields:
-    """Split a mount into its fields, without expanding variables. Raises BadMount."""
+    """Split a mount into its CSV fields, without expanding variables; the default type is bind.
+
+    Raises BadMount for invalid CSV, an unknown key, a missing value, or a variable in `from`.
+    """
     try:
         rows = list(csv.reader([text], strict=True))
     except csv.Error as error:
@@ -224,6 +227,7 @@ def _split_field(field: str) -> tuple[str, str, str]:
 
 
 def _parse_kind(text: str) -> MountKind:
+    """Parse `type=`. Raises BadMount for an unknown mount type."""
     try:
         return MountKind(text)
     except ValueError:
@@ -247,12 +251,14 @@ def _require_kind(key: str, kind: MountKind, allowed: Sequence[MountKind]) -> No
 
 
 def _parse_bool(key: str, text: str) -> bool:
+    """Parse a Go-style boolean. Raises BadMount for any other text."""
     if text not in BOOLEANS:
         raise BadMount(f"invalid value for {key}: {text}")
     return BOOLEANS[text]
 
 
 def _parse_size(text: str) -> int:
+    """Parse a size such as `64m` into bytes. Raises BadMount."""
     try:
         return parse_size_bytes(text)
     except ValueError:

@@ -29,8 +29,8 @@ class DockerfileStage(Struct, frozen=True):
 class Dockerfile(Struct, frozen=True, eq=False):
     """A parsed Dockerfile.
 
-    `nodes` are the parsed lines before decoding. `gaps` are the last lines of instructions with
-    empty continuation lines. `named` maps stage names to indexes.
+    `nodes` are the parsed lines before decoding. `empty_continuations` are the last lines of
+    instructions that contain empty lines. `stage_indexes` maps stage names to indexes.
     """
 
     global_args: tuple[kinds.Arg, ...]

@@ -13,7 +13,11 @@ _SHEBANG = "#!"
 
 
 def find_syntax(text: str) -> tuple[str, str] | None:
-    """Return the frontend's image and the whole line after `syntax=`, or None."""
+    """Return the frontend's image and the whole line after `syntax=`, or None.
+
+    Skips a byte order mark and a shebang, and stops at the first line that is not a directive.
+    Falls back to the "syntax" member of a JSON file.
+    """
     lines = text.removeprefix("\ufeff").splitlines()
     if lines and lines[0].startswith(_SHEBANG):
         lines = lines[1:]

@@ -111,7 +111,10 @@ class ContextTree:
         return self._blobs[entry.name].offset if entry.size_bytes else None
 
     def without(self, excluded: Callable[[str], bool]) -> "ContextTree":
-        """Return a view without the excluded paths; parents of retained paths remain."""
+        """Return a view without the excluded paths; parents of retained paths remain.
+
+        The view shares this tree's spool, so close only one of them.
+        """
         retained = {
             path: entry for path, entry in self._entries.items() if path and not excluded(path)
         }
@@ -136,7 +139,10 @@ class ContextTree:
         return b"".join(self.data(resolved.entry)).decode("utf-8", "surrogateescape")
 
     def find_text(self, path: str) -> str | None:
-        """Return a file's text, or None if it is missing, forbidden or not a regular file."""
+        """Return a file's text, or None if it is missing, forbidden or not a regular file.
+
+        Raises InvalidArgument above 8 MiB.
+        """
         try:
             return self.read_text(path)
         except (ContextFileMissing, ContextPathForbidden, NotAFile):
@@ -165,7 +171,10 @@ class ContextTree:
 
 
 def read_context(source: Readable, scratch: Path) -> ContextTree:
-    """Read a tar, plain or compressed. Raises InvalidArgument or DataLoss for a bad archive."""
+    """Read a tar, plain or compressed, into a new context; the caller closes it.
+
+    All files become owned by root. Raises InvalidArgument or DataLoss for a bad archive.
+    """
     reader = TarReader(open_decompressed(source)[1])
     with _SpoolWriter(scratch) as spool:
         entries, blobs = _index_archive(reader, spool, scratch)

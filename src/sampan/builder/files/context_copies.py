@@ -56,6 +56,7 @@ class CopiedFile(msgspec.Struct, frozen=True, gc=False):
 class _StoredFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A copied file as it is stored, with the bytes of its announcement."""
 
+    # The file's `stat` message as the client announced it; the cache key.
     said: bytes
     kind: str
     name: str
@@ -103,7 +104,10 @@ def _encode_file(announcement: bytes, copied: CopiedFile) -> _StoredFile:
 
 
 class _Index(msgspec.Struct, frozen=True, array_like=True):
-    """The on-disk index of a copy; `selections` refer to `files` by index."""
+    """The on-disk index of a copy; `selections` refer to `files` by index.
+
+    `format` is the format version, `boot` the kernel's boot ID, and `title` the display name.
+    """
 
     format: int
     boot: str
@@ -142,7 +146,7 @@ class ContextCopy(Collaborator, kw_only=True):
         await self.store.save(self, selection, copied_files)
 
     def close(self) -> None:
-        """Release this user's hold on the copy; it stays in memory for a minute after the last."""
+        """Release one reference; the copy stays in memory for a minute after the last."""
         self.store.close(self)
 
     def update_selection(
@@ -256,11 +260,15 @@ class ContextCopies:
         await run_shielded(lambda: self._workers.run(save), what="context's copy")
 
     async def list(self) -> Sequence[CacheDirectory]:
+        """Describe the copies on disk, with their allocated size and whether a build uses them."""
         in_use = frozenset(key for key, copy in self._open_copies.items() if copy.users)
         return await self._workers.run(self._list, in_use)
 
     async def remove(self, keys: Sequence[str]) -> int:
-        """Remove the copies, skipping those in use, and return the number removed."""
+        """Remove the copies, skipping those in use, and return the number removed.
+
+        Malformed keys are skipped. A well-formed key counts even if it has no copy.
+        """
         async with self._open_lock:
             used = {key for key, copy in self._open_copies.items() if copy.users}
             unused = [key for key in keys if key not in used and _KEY_PATTERN.fullmatch(key)]

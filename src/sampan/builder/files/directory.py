@@ -24,6 +24,11 @@ class DirectoryTree:
         self._root = os.fspath(root)
 
     def find(self, path: str) -> TarEntry | None:
+        """Return the entry at `path`, or None if it is missing or a socket.
+
+        A final symlink is not followed. Files and directories include their `security.capability`
+        and `user.*` xattrs.
+        """
         full_path = f"{self._root}/{path}"
         try:
             file_stat = os.lstat(full_path)

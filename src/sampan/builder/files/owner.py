@@ -43,7 +43,10 @@ def resolve_owner(root: Path, text: str) -> tuple[int, int]:
 
 
 def _parse_id(text: str) -> int | None:
-    """Parse a numeric uid or gid; return None for a name, and raise if too large."""
+    """Parse a numeric uid or gid; return None for a name.
+
+    Raises InvalidArgument above 2**31 - 1.
+    """
     if not text.isdecimal():
         return None
     value = int(text[:_MAX_DIGITS])

@@ -112,6 +112,7 @@ class ChunkStreamReader:
         self._rest = memoryview(b"")
 
     def read(self, size: int, /) -> bytes:
+        """Return up to `size` bytes from a single chunk, or b"" at the end."""
         chunk = self._rest or memoryview(next(self._chunks, b""))
         self._rest = chunk[size:]
         return bytes(chunk[:size])

@@ -25,6 +25,7 @@ class JoinedTree:
         self._trees = trees
 
     def find(self, path: str) -> TarEntry | None:
+        """Return the entry at `path`, named by its full path, or None; the root is synthetic."""
         directory, _, inner_path = path.partition("/")
         if not directory:
             return _ROOT_ENTRY

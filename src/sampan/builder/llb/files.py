@@ -231,7 +231,10 @@ def _is_non_root_directory(selection: SelectedSource) -> bool:
 
 
 def _remove_all(root: Path, removal: RmAction) -> None:
-    """Remove the path of an LLB rm action below `root`, or all its wildcard matches."""
+    """Remove the path of an LLB rm action below `root`, or all its wildcard matches.
+
+    Raises InvalidArgument for a missing path, unless `allowNotFound`. A wildcard may match nothing.
+    """
     if not (removal.allowWildcard and _WILDCARD.search(removal.path)):
         _remove(root, removal.path, missing_ok=removal.allowNotFound)
         return

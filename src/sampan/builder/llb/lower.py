@@ -66,7 +66,7 @@ class OpDescription(Struct, frozen=True):
 
 
 class _PendingOp(Struct, frozen=True):
-    """An operation being lowered; `asked` are the outputs that other operations use."""
+    """An operation being lowered; `used_outputs` are those that other operations read."""
 
     op: LlbOp
     inputs: Sequence[Vertex]
@@ -273,7 +273,7 @@ class LlbLowering(Collaborator, kw_only=True):
 
 
 class ForwardInputOp(Uncached, Struct, frozen=True):
-    """An Operation that returns its input at index `place`, once all inputs are solved."""
+    """An Operation that returns its input at `index`, once all inputs are solved."""
 
     place: int
 

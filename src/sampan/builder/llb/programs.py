@@ -59,7 +59,11 @@ class SharedRun(Collaborator):
     async def run_once(
         self, inputs: Sequence[VertexResult], emit: Emit
     ) -> Mapping[int, ImageState]:
-        """Run the program, only once, and return its resulting states by output number."""
+        """Run the program, only once, and return its resulting states by output number.
+
+        Concurrent callers wait. A failure is not remembered, so the next caller runs the program
+        again.
+        """
         async with self._lock:
             if self._results is None:
                 self._results = await self.op.execute(inputs, emit)
@@ -67,13 +71,19 @@ class SharedRun(Collaborator):
 
 
 class ProgramResult(Collaborator):
-    """An Operation for one output of a shared run; `number` is ROOT_OUTPUT or a mount's output."""
+    """An Operation for one output of a shared run.
+
+    `output_index` is ROOT_OUTPUT or a mount's output.
+    """
 
     shared: SharedRun
     number: int
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Return the cache key of this output of the program: its root or a mount."""
+        """Return the cache key of this output of the program: its root or a mount.
+
+        The root has the program's key. A mount's key also covers its previous state and its index.
+        """
         key = await self.shared.key(inputs)
         if key is None or self.number == ROOT_OUTPUT:
             return key
@@ -142,7 +152,10 @@ def plan_program(exec_op: ExecOp, tools: StepTools, used_outputs: frozenset[int]
 def plan_settings(
     meta: ExecMeta, *, readonly: bool, insecure: bool
 ) -> tuple[StepOverrides | None, dict[str, object]]:
-    """Return the step's overrides, or None, and the subset that belongs in its cache key."""
+    """Return the step's overrides, or None, and the subset that belongs in its cache key.
+
+    None means that all are defaults. Ulimits and the cgroup parent are not in the key.
+    """
     hosts = tuple(f"{host.Host}:{host.IP}" for host in meta.extraHosts)
     overrides = StepOverrides(
         extra_hosts=hosts,

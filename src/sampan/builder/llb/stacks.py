@@ -101,7 +101,10 @@ class LlbMergeOp(LayerStacker):
         return make_cache_key("llb-merge", first.identity, *(other.identity for other in others))
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Stack the layers of all input states into one image."""
+        """Stack the layers of all input states into one image.
+
+        Above the first input that has layers, a layer with an opaque directory is rebuilt.
+        """
         layers: list[ImageLayer] = []
         for state in map(require_state, inputs):
             state_layers = list_layers(state)
@@ -122,7 +125,11 @@ class LlbDiffOp(LayerStacker):
         return make_cache_key("llb-diff", "", lower.identity, upper.identity)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Return a state that holds only the changes from the lower to the upper input."""
+        """Return a state that holds only the changes from the lower to the upper input.
+
+        If the lower input is scratch, the upper one is returned as it is. If the upper input
+        extends the lower one, its additional layers are used; otherwise one layer is computed.
+        """
         lower, upper = map(require_state, inputs)
         if lower.image is None and upper.image is not None:
             return upper

@@ -63,7 +63,10 @@ def resolve_destination(text: str, workdir: str) -> str:
 
 
 def lower_workdir(lowering: Lowering, instruction: kinds.Workdir) -> None:
-    """Add a WORKDIR step to the stage: set the working directory and create it."""
+    """Add a WORKDIR step to the stage: set the working directory and create it.
+
+    The path is expanded, and resolved against the previous WORKDIR.
+    """
     path = resolve_path(lowering.config.WorkingDir, lowering.expand(instruction.path))
     lowering.update_config(WorkingDir=path)
     record = lowering.make_record(*lowering.shell, f"#(nop) WORKDIR {path}")

@@ -22,7 +22,11 @@ class InvalidProtocol(InvalidArgument):
 
 
 def lower_arg(lowering: Lowering, instruction: kinds.Arg) -> None:
-    """Add an ARG step to the stage, declaring its build arguments."""
+    """Add an ARG step to the stage, declaring its build arguments.
+
+    Names and defaults are expanded in order. The history shows the defaults, not the client's
+    values.
+    """
     texts = []
     for name, default in instruction.names:
         name = lowering.expand(name)
@@ -47,7 +51,10 @@ def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
 
 
 def lower_label(lowering: Lowering, instruction: kinds.Label) -> None:
-    """Add a LABEL step to the stage, merging its labels into the image config."""
+    """Add a LABEL step to the stage, merging its labels into the image config.
+
+    Names and values are expanded, unless the instruction is `literal`.
+    """
     pairs = instruction.pairs
     if not instruction.literal:
         pairs = tuple((lowering.expand(name), lowering.expand(value)) for name, value in pairs)
@@ -62,7 +69,10 @@ def lower_maintainer(lowering: Lowering, instruction: kinds.Maintainer) -> None:
 
 
 def lower_expose(lowering: Lowering, instruction: kinds.Expose) -> None:
-    """Add an EXPOSE step to the stage, adding its ports to the image config."""
+    """Add an EXPOSE step to the stage, adding its ports to the image config.
+
+    Variables and port ranges are expanded. Raises InvalidProtocol, InvalidExposedPort.
+    """
     words = [word for text in instruction.ports for word in lowering.expand_words(text)]
     ports = dict(lowering.config.ExposedPorts or {})
     ports.update({port: {} for word in words for port in parse_ports(word)})

@@ -144,7 +144,10 @@ def _find_script(instruction: kinds.RunInstruction) -> Heredoc | None:
 
 
 def lower_cmd(lowering: Lowering, instruction: kinds.Cmd) -> None:
-    """Add a CMD step to the stage, setting the default command in the image config."""
+    """Add a CMD step to the stage, setting the default command in the image config.
+
+    Shell form is wrapped in the stage's shell. Sets `is_cmd_set`, so a later ENTRYPOINT retains it.
+    """
     argv = _make_stored_argv(lowering, instruction.command)
     lowering.is_cmd_set = True
     lowering.add_config_step(f"CMD {format_go_list(argv or [])}", Cmd=argv)
@@ -192,6 +195,7 @@ def _format_health(spec: HealthSpec) -> str:
 
 
 def make_health_spec(instruction: kinds.HealthCheck) -> HealthSpec:
+    """Convert a HEALTHCHECK to a HealthSpec, whose test begins with NONE, CMD or CMD-SHELL."""
     command = instruction.command
     if command is None:
         test = ["NONE"]

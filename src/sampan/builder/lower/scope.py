@@ -48,7 +48,7 @@ def list_platform_arguments(target: Platform, build: Platform, stage: str) -> di
 
 
 class GlobalScope(Struct):
-    """The arguments visible to FROM; `given` are the client's, with None for no value."""
+    """The arguments visible to FROM; `build_args` are the client's, with None for no value."""
 
     given: Mapping[str, str | None]
     values: dict[str, str]

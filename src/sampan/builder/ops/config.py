@@ -40,7 +40,8 @@ class ConfigOp(Collaborator):
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Commit an image with the new config, creating `workdir` if it is set.
 
-        Emits `notice`, if any, then Running and RunEnded with a made-up container ID.
+        Emits `notice`, if any, then StepContainerStarted and StepContainerRemoved with a made-up
+        container ID.
         """
         state = require_state(inputs[0])
         layer = None

@@ -54,7 +54,7 @@ class Program(Struct, frozen=True, kw_only=True):
     mounts: tuple[PlannedMount, ...] = ()
     script: str = ""
     own: StepOverrides | None = None
-    keyed_own: Mapping[str, object] = field(default_factory=dict)  # the part of `own` in the key
+    keyed_own: Mapping[str, object] = field(default_factory=dict)  # those in the cache key
     exit_codes: frozenset[int] = frozenset({0})  # codes that count as success
 
 
@@ -62,7 +62,7 @@ class FailedStep(Struct, frozen=True):
     """The unmounted snapshots that a failed program left: `root` is on top of `inputs[0]`.
 
     By the index of the mount, `files` hold its part of the build context, each below /files, and
-    `written` the mounts that it could change, with their states.
+    `writable_mounts` the mounts that it could change, with their states.
     """
 
     program: Program
@@ -124,7 +124,11 @@ class RunOp(Collaborator):
     async def _hash_mount(
         self, planned: PlannedMount, inputs: Sequence[VertexResult], files: dict[str, str]
     ) -> list[object]:
-        """Return a mount's part of the cache key; add the hashes of bound files to `files`."""
+        """Return a mount's part of the cache key; add the hashes of bound files to `files`.
+
+        Secrets and agents count by ID, not by content. A state counts by its identity if it is
+        mounted whole or as an output; other sources count by their files' hash.
+        """
         mount = planned.mount
         common: list[object] = [mount.kind, mount.target, mount.readonly, mount.size_bytes]
         if mount.kind in {MountKind.SECRET, MountKind.SSH}:
@@ -151,8 +155,9 @@ class RunOp(Collaborator):
     async def execute(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
         """Run the process, and commit and return the root and output mounts by output number.
 
-        Emits Running, the output and, on success, RunEnded. Raises RunFailed for an exit code not
-        in `exit_codes`, with the snapshots retained for debugging, if any.
+        Emits StepContainerStarted, the output and, on success, StepContainerRemoved. Raises
+        RunFailed for an exit code not in `exit_codes`, with the snapshots retained for debugging,
+        if any.
         """
         state = require_state(inputs[0])
         container_id = random_id()
@@ -239,7 +244,10 @@ class RunOp(Collaborator):
 
 
 def _hash_source(tree: FileTree, path: str, files: dict[str, str]) -> str:
-    """Return the hash of the files that a mount exposes."""
+    """Return the hash of the files that a mount exposes, and add each one's hash to `files`.
+
+    Raises MountSourceNotFound.
+    """
     source, _ = find_source(tree, path)
     entry = tree.find(source)
     assert entry is not None

@@ -35,8 +35,8 @@ from sampan.store.image_records import LocalLayer
 class CopyPlan(Struct, frozen=True, kw_only=True):
     """An expanded COPY or ADD.
 
-    `destination` is absolute and keeps its trailing slash. `note` and `written_sources` are for the
-    history. With `linked`, the layer is independent of lower layers.
+    `destination` is absolute and keeps its trailing slash. `history_prefix` and `written_sources`
+    are for the history. With `linked`, the layer is independent of lower layers.
     """
 
     keyword: str

@@ -34,7 +34,11 @@ def read_dpkg(text: str, source: str) -> Iterator[Package]:
 
 
 def read_apk(text: str, source: str) -> Iterator[Package]:
-    """Yield the packages in Alpine's installed database; `source` is the file's path."""
+    """Yield the packages in Alpine's installed database; `source` is the file's path.
+
+    Each has its name, version, license, architecture and origin. Entries without a name are
+    skipped.
+    """
     for paragraph in text.split("\n\n"):
         fields = _parse_fields(paragraph, ":")
         if fields.get("P"):

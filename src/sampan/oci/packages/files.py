@@ -107,6 +107,9 @@ def _read_jar(data: bytes, path: str, depth: int = 1) -> Iterator[Package]:
 
 
 def parse_os_release(data: bytes) -> dict[str, str]:
-    """Parse the fields of etc/os-release."""
+    """Parse etc/os-release into values by name, without their surrounding quotes.
+
+    Comments and blank lines are not filtered out: a line without `=` gets an empty value.
+    """
     pairs = (line.partition("=") for line in data.decode("utf-8", "replace").splitlines())
     return {name: value.strip("\"'") for name, _, value in pairs}

@@ -30,7 +30,10 @@ def read_go(blocks: Iterable[bytes], source: str) -> Iterator[Package]:
 
 
 def _read_modules(text: str, source: str) -> Iterator[Package]:
-    """Yield the modules in a Go program's build information, with replacements applied."""
+    """Yield the modules in a Go program's build information, with replacements applied.
+
+    The main module is included. A replaced module is omitted in favor of its replacement.
+    """
     rows = [line.split("\t") for line in text.splitlines()]
     for row, next_row in zip(rows, [*rows[1:], [""]], strict=True):
         is_replaced = next_row[0] == "=>"  # by the row that follows

@@ -120,7 +120,7 @@ def _read_berkeley(data: bytes) -> Iterator[bytes]:
         if kind not in _HASH_PAGE_TYPES or header.size + 2 * count > page_size:
             continue
         offsets = struct.unpack_from(f"{order}{count}H", page, header.size)
-        # keys, values.
+        # The offsets alternate between keys and values.
         for key_offset, value_offset in zip(offsets[::2], offsets[1::2], strict=False):
             if page[value_offset : value_offset + 1] == bytes([_H_KEYDATA]):
                 yield page[value_offset + 1 : key_offset]
@@ -135,7 +135,10 @@ def _read_berkeley(data: bytes) -> Iterator[bytes]:
 def _join_pages(
     data: bytes, header: struct.Struct, page_size: int, page_number: int, length: int
 ) -> bytes:
-    """Join a value that spans several overflow pages."""
+    """Join a value that spans several overflow pages, up to `length` bytes.
+
+    A damaged or truncated page chain gives a shorter value.
+    """
     joined = bytearray()
     while page_number and len(joined) < length and (page_number + 1) * page_size <= len(data):
         start = page_number * page_size

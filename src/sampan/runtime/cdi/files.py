@@ -105,7 +105,11 @@ class CdiCatalog(msgspec.Struct, frozen=True):
 
 
 def read_catalog(directories: Iterable[str]) -> CdiCatalog:
-    """Read the CDI files in the directories, given lowest priority first. Blocks."""
+    """Read the .json and .yaml CDI files in the directories, given lowest priority first.
+
+    Blocks. Invalid files, and devices defined twice in one directory, are omitted and listed in
+    `errors`.
+    """
     devices: dict[str, tuple[CdiFile, CdiDevice]] = {}
     errors = []
     duplicates = set()

@@ -182,7 +182,7 @@ class AttachedClient:
         """Send queued output without blocking; after `finish`, close once all is sent.
 
         Does nothing before `start`. A send error drops the output. Calls `on_change` when the
-        client stops holding output back.
+        client stops blocking output.
         """
         if not self._started or self.closed:
             return
@@ -215,7 +215,7 @@ class AttachedClient:
     def _check_stall(self) -> None:
         """Spool further output to a file if the client has read nothing for `STALL_TIMEOUT_S`.
 
-        Applies only while the client holds output back, and checks again later if it is too early.
+        Applies only while the client blocks output, and checks again later if it is too early.
         Calls `on_change`; closes the client if the file cannot be created.
         """
         self._timer = 0

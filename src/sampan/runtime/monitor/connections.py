@@ -54,6 +54,7 @@ class Listener:
         loop.watch(self._sock.fileno(), READ, self._accept)
 
     def close(self) -> None:
+        """Stop listening; the socket file remains. Idempotent."""
         if self._sock.fileno() >= 0:
             self._loop.forget(self._sock.fileno())
             self._sock.close()
@@ -134,6 +135,7 @@ class ControlChannel:
             self._on_close(self)
 
     def _on_ready(self, events: int) -> None:
+        """Receive requests on READ or a hangup, and flush buffered output on WRITE."""
         if events & (READ | HUNG):
             self._receive()
         if events & WRITE:

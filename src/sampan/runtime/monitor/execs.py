@@ -57,7 +57,11 @@ class Exec:
     def __init__(
         self, monitor: ExecHost, name: str, sock: _socket.socket, request: Request
     ) -> None:
-        """Start the process. Raises OSError before the connection is taken over."""
+        """Write the process spec, attach the client and start the process.
+
+        The client gets its reply once the launch finishes. Raises OSError before the connection is
+        taken over.
+        """
         self.pid = 0
         self._monitor = monitor
         self._name = name

@@ -29,6 +29,7 @@ def write_all(fd: int, content: bytes) -> None:
 
 
 def write(path: str, content: bytes) -> None:
+    """Create (mode 0644) or overwrite a file, neither atomically nor with a sync."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
     try:
         write_all(fd, content)

@@ -35,6 +35,7 @@ class HangupWatch:
         self._on_activity()
 
     def close(self) -> None:
+        """Stop watching, without calling `on_activity`. Idempotent."""
         if not self._epoll.closed:
             self._loop.cancel(self._timer)
             self._loop.forget(self._epoll.fileno())

@@ -32,6 +32,7 @@ def split_long(text: bytes, limit: int = LINE_BYTES) -> list[bytes]:
 
 
 def has_long_line(text: bytes) -> bool:
+    """Return whether any line, finished or not, exceeds `LINE_BYTES` without its newline."""
     start = 0
     while len(text) - start > LINE_BYTES:
         newline = text.rfind(b"\n", start, start + LINE_BYTES + 1)

@@ -32,6 +32,7 @@ class Stamp:
         self._text = ""
 
     def now(self) -> str:
+        """Return the current UTC time as RFC3339Nano, without trailing zeros in the fraction."""
         second, fraction = divmod(time.time_ns(), 1_000_000_000)
         if second != self._second:
             self._second = second
@@ -102,7 +103,11 @@ class LogFile:
         self._open()
 
     def write(self, stream: str, data: bytes) -> None:
-        """Log all complete lines, and buffer the stream's incomplete last line."""
+        """Log all complete lines, and buffer the stream's incomplete last line.
+
+        Lines above 16 KiB are split into several records. May rotate the file. Records that cannot
+        be written are dropped.
+        """
         buffered = self._partial[stream]
         text = buffered + data if buffered else data
         end = text.rfind(b"\n") + 1

@@ -28,7 +28,10 @@ POLL_S = 0.05
 
 
 class QueueWriter:
-    """Write to the queue and to `cache`; call `on_room` when `holds_back` becomes False."""
+    """Writes to the queue and to `cache`.
+
+    `holds_back` is the backpressure flag; `on_room` is called when it becomes False.
+    """
 
     def __init__(
         self,
@@ -167,6 +170,7 @@ class QueueWriter:
             self._loop.report(MonitorNotice("the log's queue is full: lines are dropped"))
 
     def _close_segment(self) -> None:
+        """Close the segment's file if it is open, and reset the size to 0."""
         if self._fd >= 0:
             os.close(self._fd)
         self._fd = -1

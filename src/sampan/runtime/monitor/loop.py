@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 
 READ = select.POLLIN
 WRITE = select.POLLOUT
+# A hangup or an error.
 HUNG = select.POLLHUP | select.POLLERR | select.POLLNVAL
+# How long `suspend` stops polling a descriptor by default.
 REST_S = 1.0
 
 
@@ -45,6 +47,7 @@ class Loop:
         self.running = True
 
     def watch(self, fd: int, events: int, handler: Handler) -> None:
+        """Call `handler` with the ready events of `fd`, replacing any earlier registration."""
         self._poll.register(fd, events)
         self._handlers[fd] = handler
         self._events[fd] = events
@@ -88,6 +91,7 @@ class Loop:
         return self._last_timer_id
 
     def cancel(self, timer: int) -> None:
+        """Cancel a timer; ignore an unknown or expired ID."""
         self._timers.pop(timer, None)
 
     def run(self) -> None:

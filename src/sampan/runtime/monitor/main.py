@@ -101,6 +101,7 @@ class ContainerMonitor:
     # -- clients
 
     def _add_control(self, sock: _socket.socket) -> None:
+        """Serve the socket as a control channel, which also gets all broadcast events."""
         self._controls.append(
             ControlChannel(
                 self.loop, sock, handle=self._handle_request, on_close=self._on_control_closed
@@ -384,6 +385,7 @@ class ContainerMonitor:
             sock.close()
 
     def on_exec_start(self, name: str, process: Exec) -> None:
+        """Register a started exec, so that it can be killed and resized."""
         self._execs[name] = process
 
     def on_exec_end(self, name: str, code: int) -> None:

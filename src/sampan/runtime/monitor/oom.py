@@ -56,7 +56,7 @@ class OomWatch:
             self.stop()
 
     def check(self) -> None:
-        """Check for an OOM event now, without waiting for the loop's next round."""
+        """Check for an OOM event now, and call `on_oom` for a new one; a no-op unless watching."""
         if self._fds and self._path.endswith(_V1_CONTROL_FILE):
             self._on_v1_event()
         elif self._fds:

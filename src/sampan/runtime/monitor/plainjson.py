@@ -15,4 +15,5 @@ def decode(data: bytes) -> dict[str, object]:
 
 
 def encode(value: object) -> str:
+    """Encode a value as JSON text, with non-ASCII characters escaped."""
     return jsontext.encode(value, only_ascii=True)

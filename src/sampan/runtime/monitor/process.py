@@ -40,7 +40,11 @@ class ProcessLauncher:
         on_exit: Callable[[int], None],
         realtime: bool = False,
     ) -> None:
-        """Call `runtime <subcommand> <options> <operands>`; `realtime` is as in oci.py."""
+        """Spawn `runtime <subcommand> <options> <operands>`, without waiting for it.
+
+        The options name the pid file and any console socket. `on_started` gets None or an error;
+        after a success, `on_exit` gets the exit code. `realtime` is as in oci.py.
+        """
         options = ["--pid-file", os.path.abspath(self._pid_file)]
         if self._console is not None:
             options += ["--console-socket", self._console.path]

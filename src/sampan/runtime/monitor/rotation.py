@@ -85,7 +85,10 @@ class LogRotator:
                 time.sleep(0.002)
 
     def settle(self, *, wait: bool = True) -> None:
-        """Reap the compressing child, and install its file if it succeeded."""
+        """Reap the compressing child, if any; without `wait`, only if it has exited.
+
+        On success, installs its file and starts the next compression; otherwise deletes its output.
+        """
         if not self._child_pid:
             return
         try:

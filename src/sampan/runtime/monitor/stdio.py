@@ -106,6 +106,7 @@ class Stdio:
         self._child_fds = (stdin, out_write, err_write)
 
     def _set_stdin(self, stdin: Stdin) -> None:
+        """Use `stdin` for the process, and update the clients' input whenever it changes."""
         self._stdin = stdin
         stdin.on_change = self._update_input
 
@@ -140,7 +141,10 @@ class Stdio:
         self._update_input()
 
     def abort(self) -> str:
-        """Close the streams of a process that didn't start; return the runtime's error."""
+        """Close the streams of a process that didn't start; return the runtime's stderr, or "".
+
+        Sets `finished`, and lets the clients close. The log stays open.
+        """
         self.close_child_fds()
         error_text = read_available(self._pipes[STDERR]) if STDERR in self._pipes else ""
         for pipe in self._pipes.values():
@@ -271,11 +275,11 @@ class Stdio:
         self._update_backpressure()
 
     def resume_after_log(self) -> None:
-        """Resume reading if the log no longer holds the output back."""
+        """Resume reading if the log no longer applies backpressure."""
         self._update_backpressure()
 
     def _update_backpressure(self) -> None:
-        """Stop reading output while a client or the log holds it back; else resume."""
+        """Stop reading output while a client or the log applies backpressure; else resume."""
         should_pause = any(client.holds_back for client in self.clients) or (
             self._log is not None and self._log.holds_back
         )

@@ -58,7 +58,10 @@ def is_loaded(profile: str, profiles: Path = _PROFILES_FILE) -> bool:
 
 
 def check_profile(requested: str | None, *, supported: bool) -> Sequence[str]:
-    """Return warnings for a profile without effect. Raises NoAppArmor for an impossible one."""
+    """Return a warning if docker-default is requested without AppArmor support, else none.
+
+    Without support, raises AppArmorNotEnabled for any other profile except `unconfined`.
+    """
     if supported or requested in {None, "", UNCONFINED}:
         return ()
     if requested != DEFAULT_PROFILE:
@@ -67,7 +70,10 @@ def check_profile(requested: str | None, *, supported: bool) -> Sequence[str]:
 
 
 def choose_profile(requested: str | None, *, privileged: bool, supported: bool) -> str:
-    """Return the container's profile as inspect shows it; "" for none."""
+    """Return the container's profile as inspect shows it; "" without AppArmor support.
+
+    The default is `unconfined` if privileged, and otherwise `docker-default`.
+    """
     if not supported:
         return ""
     return requested or (UNCONFINED if privileged else DEFAULT_PROFILE)

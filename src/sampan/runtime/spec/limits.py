@@ -252,7 +252,10 @@ def list_default_ulimits(defaults: Mapping[str, Any], host_limits: HostLimits) -
 
 
 def build_rlimits(limits: Iterable[Ulimit], host_limits: HostLimits) -> list[dict[str, Any]]:
-    """Return the limits in OCI's form, clamped to what the daemon may set."""
+    """Return the limits as OCI `type`, `soft` and `hard`, clamped to what the daemon may set.
+
+    An unlimited value becomes RLIM_INFINITY.
+    """
     return [
         {
             "type": RLIMITS[limit.Name],

@@ -117,7 +117,11 @@ def resolve_profile(
     capabilities: Collection[str],
     kernel: tuple[int, int],
 ) -> dict[str, Any]:
-    """Return the OCI `linux.seccomp` object for a container with `capabilities`."""
+    """Return the OCI `linux.seccomp` object for a container with `capabilities`.
+
+    Rules whose conditions exclude this machine, kernel or capability set are dropped.
+    `defaultErrnoRet`, `flags` and the listener fields are copied if set.
+    """
     docker_arch, seccomp_arch = _ARCHITECTURES.get(machine, (machine, ""))
     resolved: dict[str, Any] = {"defaultAction": profile["defaultAction"]}
     for key in _COPIED_FIELDS:
@@ -135,7 +139,7 @@ def resolve_profile(
 def _list_architectures(profile: Mapping[str, Any], native: str) -> list[str]:
     """Return the profile's `architectures`, or else `native` and its `archMap` subarchitectures.
 
-    Without either, the list is empty.
+    Without a matching `archMap` entry, returns only `native`, or [] if that is empty.
     """
     if profile.get("architectures"):
         return list(profile["architectures"])

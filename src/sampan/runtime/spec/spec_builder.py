@@ -238,7 +238,11 @@ def _render_mount(mount: SpecMount) -> dict[str, Any]:
 
 
 def _build_linux(inputs: SpecInput) -> dict[str, Any]:
-    """Return the spec's `linux` member; the default masked paths include the thermal paths."""
+    """Return the spec's `linux` member; the default masked paths include the thermal paths.
+
+    ID mappings, sysctls, the seccomp profile and root propagation are included only if there are
+    any.
+    """
     host = inputs.host
     masked = [*load_defaults()["masked_paths"], *inputs.facts.thermal_paths]
     linux: dict[str, Any] = {

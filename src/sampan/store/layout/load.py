@@ -104,7 +104,10 @@ class ImageLoader(StoreUser, kw_only=True):
     def _list_unpublished(
         self, members: ArchiveMembers, published: Sequence[PublishedImage]
     ) -> list[SavedImage]:
-        """Return the archive's images that aren't among the published ones."""
+        """Return the archive's images that aren't among the published ones.
+
+        Returns none if there are published images and no manifest.json. Raises as `_list_all` does.
+        """
         if published and documents.MANIFEST not in members.documents:
             return []
         published_configs = {

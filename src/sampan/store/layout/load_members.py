@@ -77,7 +77,7 @@ class ArchiveMembers(Struct):
     documents: dict[str, bytes] = field(default_factory=dict)
     layers: dict[str, IngestedLayer] = field(default_factory=dict)
     staged: dict[Digest, IngestedLayer] = field(default_factory=dict)  # by diff id, not yet used
-    known: dict[str, Digest] = field(default_factory=dict)  # blobs that were already stored
+    known: dict[str, Digest] = field(default_factory=dict)  # digests of already stored blobs
     empty: set[str] = field(default_factory=set)  # members without any bytes
     links: dict[str, str] = field(default_factory=dict)
     document_bytes: int = 0
@@ -197,7 +197,10 @@ class MemberReader(StoreUser, kw_only=True):
     def _ingest(
         self, chunks: Iterator[Bytes], expected: Digest | None, members: ArchiveMembers
     ) -> IngestedLayer:
-        """Store and extract a layer, and add it to `members.staged` unless it is a duplicate."""
+        """Store and extract a layer, add it to `members.staged`, and return it.
+
+        If its diff ID is already staged, the new stage is dropped. Raises BlobDigestMismatch.
+        """
         with LayerIngest(self.content, self.snapshots, members.lease) as ingest:
             for chunk in chunks:
                 ingest.write(chunk)
@@ -231,7 +234,7 @@ def _guess_digest(name: str) -> Digest | None:
 
 
 def _read_head(reader: TarReader) -> Bytes:
-    """Read enough of a member to recognise its kind."""
+    """Read at least one tar block of a member, or all of a shorter member, to detect its kind."""
     head: Bytes = reader.read(CHUNK)
     while len(head) < BLOCK and (chunk := reader.read(CHUNK)):
         head = bytes(head) + chunk

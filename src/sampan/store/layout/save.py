@@ -143,7 +143,10 @@ class _ArchiveWriter:
         self._add_link(diff_id, name)
 
     def _add_link(self, diff_id: Digest, name: str) -> None:
-        """Write <layer>/layer.tar as a symlink, for readers that expect an engine before 25."""
+        """Write <layer>/layer.tar as a symlink, for readers that expect an engine before 25.
+
+        Also writes the directory. Does nothing if the layer already has a symlink.
+        """
         directory = get_hex(diff_id)
         if directory in self._written:
             return
@@ -194,7 +197,10 @@ class _ExactReader:
 def _add_names(
     repositories: dict[str, dict[str, str]], image: Image, references: Sequence[Reference]
 ) -> None:
-    """Add an image's tags to `repositories`, each with the uppermost layer."""
+    """Add an image's tags to `repositories`, each with the uppermost layer's diff ID in hex.
+
+    An image without layers uses its own ID. A missing tag means `latest`.
+    """
     top_layer = image.spec.rootfs.diff_ids[-1:] or (image.id,)
     for reference in references:
         names = repositories.setdefault(reference.familiar_name, {})

@@ -33,6 +33,7 @@ _VANISHED_ERRORS = (FileNotFoundError, NotADirectoryError)
 
 
 def is_whiteout(file_stat: os.stat_result) -> bool:
+    """Return whether the file is an overlay whiteout: character device 0/0."""
     return stat.S_ISCHR(file_stat.st_mode) and file_stat.st_rdev == 0
 
 
@@ -122,7 +123,10 @@ class TreeWriter:
         self._writer.add(msgspec.structs.replace(entry, mtime_ns=mtime_ns, xattrs=xattrs), data)
 
     def add_path(self, directory: int, name: str, as_name: str) -> None:
-        """Write the entry `name` of an open directory as `as_name`, recursively."""
+        """Write the entry `name` of an open directory as `as_name`, recursively.
+
+        A symlink is not followed, and a socket is skipped. Raises FileNotFoundError.
+        """
         file_stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if stat.S_ISDIR(file_stat.st_mode):
             fd = os.open(name, _DIR_FLAGS, dir_fd=directory)

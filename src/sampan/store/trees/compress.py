@@ -42,7 +42,7 @@ _DOCKER_TYPES = _OCI_TYPES | {
 
 
 class LayerFormat(Struct, frozen=True):
-    """The compression for layers; `forces` also recompresses differently compressed ones."""
+    """The compression for layers; `force_compression` also converts compressed ones."""
 
     compression: Compression = Compression.GZIP
     level: int | None = None
@@ -85,7 +85,7 @@ def ensure_format(
 ) -> Descriptor:
     """Return the layer's descriptor in this format, storing a new leased blob if needed.
 
-    A gzip or zstd layer keeps its compression unless `layer_format.forces` is set.
+    A gzip or zstd layer keeps its compression unless `layer_format.force_compression` is set.
     """
     compression = _detect_compression(content, blob)
     is_supported = compression in _OCI_TYPES and compression is not Compression.PLAIN
@@ -96,6 +96,7 @@ def ensure_format(
 
 
 def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
+    """Detect a stored blob's compression by its first bytes. Raises BlobNotFound."""
     with content.open(blob.digest) as file:
         return detect_compression(file.read(MAGIC_BYTES))
 

@@ -69,7 +69,10 @@ class DirectoryFdCache:
                 self.invalidate()
 
     def _unlink_large(self, parent: int, name: str) -> None:
-        """Unlink a file, and free its blocks in a thread, because that may block."""
+        """Unlink a file, and free its blocks in a thread, because that may block.
+
+        First waits for the previous such thread.
+        """
         if self._free_thread:
             self._free_thread.join()
         path_fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)

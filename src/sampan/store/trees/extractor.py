@@ -107,7 +107,11 @@ class Extractor:
         self.inodes += 1
 
     def link_from(self, name: str, directory: int) -> None:
-        """Create `name` as a hard link to the file with its base name in `directory`."""
+        """Create `name` as a hard link to the file with its base name in `directory`.
+
+        Creates missing parent directories, and increments `inodes`. An existing entry is not
+        replaced.
+        """
         self._directories.trim()
         parts = self._resolve_name(name)
         parent = self._directories.open(parts[:-1])

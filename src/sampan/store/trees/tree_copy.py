@@ -302,7 +302,10 @@ def _copy_file(
 
 
 def _copy_data(source_fd: int, target_fd: int, size: int, progress: Progress) -> None:
-    """Copy the content between two open files, and leave holes as holes."""
+    """Copy the content between two open files, and leave holes as holes.
+
+    Calls `progress` with the size of each write, and truncates the target to `size`.
+    """
     position = 0
     while position < size:
         try:
