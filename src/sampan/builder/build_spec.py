@@ -28,9 +28,9 @@ class BuildSpec(Struct, frozen=True, kw_only=True):
 
     `use_cache=False` rebuilds all stages, and `no_cache_stages` (lowercase names or indexes)
     selected stages. `excluded` tests a path against .dockerignore. `squash` merges everything above
-    the base into one layer. `inline_cache` embeds the steps in the image config. `name` and
-    `filename` only identify the build for comparison with its previous run. `keep` takes ownership
-    of failed steps' snapshots (see Workspaces).
+    the base into one layer. `inline_cache` embeds the steps in the image config. `named_contexts`
+    are those of `--build-context`. `name` and `filename` only identify the build for comparison
+    with its previous run. `keep` takes ownership of failed steps' snapshots (see Workspaces).
     """
 
     dockerfile: Dockerfile = field(default_factory=lambda: Dockerfile((), (), "\\"))

@@ -45,7 +45,8 @@ def detach(data_root: Path) -> int | None:
     """Fork a background process; return None in it, and the command's exit status in this one.
 
     The child gets its own session and writes its output to daemon.log, which is rotated first if
-    oversized. The parent prints the PID once the engine is ready, or the log of its failed start.
+    oversized. The parent prints the PID once the engine is ready, or the log of its failed start to
+    stderr; the status is then the child's, or 1 if that is 0.
     """
     log_path = data_root / "daemon.log"
     data_root.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -60,7 +60,8 @@ async def make_builds(
 ) -> BuildWiring:
     """Wire the builder, and remove everything that builds of an earlier daemon left.
 
-    `extra_methods` are gRPC methods that share the socket with BuildKit's.
+    Also starts the cache's garbage collection. `extra_methods` are gRPC methods that share the
+    socket with BuildKit's.
     """
     storage = core.storage
     workers = core.workers
@@ -106,7 +107,10 @@ async def make_builds(
 
 
 def _make_executor(core: Core, mechanisms: Mechanisms) -> BuildExecutor:
-    """Create the executor of build steps, with the configured parallelism limit."""
+    """Create the executor of build steps, with the configured parallelism limit.
+
+    By default two steps per CPU run at once, and a step stops counting after 30 s.
+    """
     limit = core.config.builder.max_parallelism
     is_cgroup_v2 = mechanisms.layout.docker_version == "2"
     cgroupns = core.config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
@@ -171,7 +175,10 @@ def _make_routes(
 def _make_cache_use(
     core: Core, cache: BuildCache, cache_mounts: CacheMounts, copies: ContextCopies
 ) -> BuildCacheUsage:
-    """Wire the pruning of the cache, and start the tasks that keep it within its limit."""
+    """Create the build cache's usage and prune service.
+
+    If garbage collection is enabled, starts the tasks that enforce the configured policy or size.
+    """
     storage = core.storage
     config = core.config.builder
     cache_use = BuildCacheUsage(

@@ -93,7 +93,10 @@ def check_data_root(instance: Instance) -> None:
 
 
 def restrict_roots(instance: Instance, *, is_rootless: bool) -> None:
-    """Restrict other users' access to both roots, under their locks. Raises PathNotPrivate."""
+    """Restrict other users' access to both roots; the caller holds their locks.
+
+    The exec root gets mode 0711, or 0700 if rootless. Raises PathNotPrivate.
+    """
     exec_layout = replace(EXEC_ROOT, mode=0o700) if is_rootless else EXEC_ROOT
     make_root_private(instance.exec_root, exec_layout, owner=os.geteuid())
     make_root_private(instance.data_root, DATA_ROOT, owner=os.geteuid())
@@ -150,7 +153,7 @@ def _lock_pid_file(path: Path, mode: int, make_error: Callable[[str], Conflict])
 
 
 def ensure_engine_id(path: Path) -> str:
-    """Return the engine's id from its file, which is created at the first call."""
+    """Return the engine's ID from its file; if the file is missing, write a new UUID to it."""
     with suppress(FileNotFoundError):
         return path.read_text().strip()
     from uuid import uuid4

@@ -100,7 +100,7 @@ class ContainerWiring:
     def __init__(
         self, core: Core, mechanisms: Mechanisms, pull: Callable[[Reference], Awaitable[None]]
     ) -> None:
-        """`pull` fetches an image with the engine's own logins."""
+        """Create all operations but the lazy ones. `pull` pulls with the engine's own logins."""
         self._core = core
         self._mechanisms = mechanisms
         self._shared = core.shared
@@ -243,7 +243,11 @@ class ContainerWiring:
         self.stopper.timeout_s = config.default_stop_timeout
 
     def _make_features(self, pull: Callable[[Reference], Awaitable[None]]) -> Features:
-        """Create the features that hook into container creation and runs, in calling order."""
+        """Return the features that hook into container creation and runs, in calling order.
+
+        They are the retained tags, sockets, domains and update gate; all but domains are also
+        stored as attributes.
+        """
         core = self._core
         listeners = SocketListeners(
             exec_root=core.instance.exec_root,

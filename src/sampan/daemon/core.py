@@ -42,6 +42,7 @@ class ContainerImageUsers:
 
     def __init__(self, registry: ContainerRegistry) -> None:
         self._registry = registry
+        # The lock that is held while an image is removed.
         self.removing = registry.image_removal_lock
 
     def list_users(self, image: Digest) -> Sequence[ImageUser]:

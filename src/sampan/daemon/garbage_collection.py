@@ -80,7 +80,10 @@ async def collect_cache(cache_use: "BuildCacheUsage", rules: Sequence[CachePrune
 
 
 async def trim_cache(cache_use: "BuildCacheUsage") -> None:
-    """Keep the number of cached steps within its limit after builds, until cancelled."""
+    """Trim the build cache to its step limit 10 s after it has grown, until cancelled.
+
+    Results and failures are logged.
+    """
 
     async def trim() -> None:
         await cache_use.cache.grown.wait()

@@ -14,7 +14,10 @@ _SYSTEMCTL_TIMEOUT_S = 20.0  # the host is busy during shutdown
 
 
 def is_host_shutting_down() -> bool:
-    """Return whether the host is shutting down or rebooting; False if unknown. Blocks."""
+    """Return whether the host is shutting down or rebooting, according to systemd or OpenRC.
+
+    Blocks for up to 20 s. Returns False if unknown; a failure to run `systemctl` is logged.
+    """
     if not SYSTEMD_RUN_DIR.is_dir():
         return OPENRC_LEVEL_FILE.exists() and OPENRC_LEVEL_FILE.read_text().strip() in {
             "shutdown",

@@ -38,7 +38,7 @@ CERTS_DIR = Path("/etc/docker/certs.d")  # Docker's location, so existing certif
 
 
 def _find_certs_dir(config: DaemonConfig, environment: dict[str, str]) -> Path:
-    """Return the registry certificate directory; a rootless engine uses the user's own."""
+    """Return /etc/docker/certs.d, or `docker/certs.d` in a rootless user's config directory."""
     if config.rootless:
         return Path(find_base_directory("CONFIG", environment), "docker/certs.d")
     return CERTS_DIR

@@ -172,7 +172,7 @@ def _make_cluster_routes(
 ) -> list[EngineRoute]:
     """Return the network and swarm routes, which first refresh the swarm's state.
 
-    They must see the changes made through other managers.
+    They must see the changes made through other managers. Only the swarm routes load the swarm.
     """
     network_routes = make_network_routes(swarm.wrap_networks(networks), containers.service_verbs)
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]

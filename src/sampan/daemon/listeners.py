@@ -52,7 +52,7 @@ class Listeners(Struct, frozen=True):
 
 
 def add_scheme(host: str) -> str:
-    """Put `tcp://` before an address without a scheme, as dockerd reads `-H 0.0.0.0:2376`."""
+    """Put `tcp://` before a non-empty address without a scheme, as dockerd does."""
     return host if "://" in host or not host else f"tcp://{host}"
 
 
@@ -79,7 +79,11 @@ def is_loopback_host(host: str) -> bool:
 
 
 def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_PORT) -> Listeners:
-    """Bind all of `hosts`, or none if one fails. `tcp_port` is the default port."""
+    """Bind all of `hosts` (unix://, tcp://, fd://), or none if one fails.
+
+    `group` owns the Unix sockets, and `tcp_port` is the default port. Raises Unavailable, Conflict
+    for a Unix socket in use, and InvalidArgument for an unknown group.
+    """
     sockets: list[socket.socket] = []
     files: list[Path] = []
     try:
@@ -191,7 +195,10 @@ def _find_group_id(group: str, path: Path) -> int:
 
 
 def open_tcp(address: str, default_port: int = PLAIN_PORT) -> socket.socket:
-    """Listen on `HOST:PORT`. Raises Unavailable."""
+    """Listen on `HOST:PORT` with SO_REUSEADDR; the default host is 127.0.0.1.
+
+    Raises Unavailable.
+    """
     host, port = split_address(address, default_port=default_port)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)

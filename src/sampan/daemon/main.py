@@ -100,7 +100,7 @@ def entry(arguments: list[str] | None = None) -> int:
 
 
 def _report_config_error(error: SampanError) -> int:
-    """Print why the settings can't be used, and return the exit status."""
+    """Print the error and its hint to stderr, and return exit status 1."""
     sys.stderr.write(f"{error.message}\n")
     if error.hint:
         sys.stderr.write(f"Hint: {error.hint}\n")
@@ -162,7 +162,8 @@ def _run(config: DaemonConfig, args: list[str]) -> None:
 def _set_up_privileges(config: DaemonConfig, instance: Instance) -> None:
     """Enter a rootless engine's namespaces; refuse a user namespace where no container can run.
 
-    This comes before the engine's modules are loaded, some of which read the privileges.
+    A rootless engine also gets XDG_RUNTIME_DIR set. This comes before the engine's modules are
+    loaded, some of which read the privileges.
     """
     if config.rootless:
         from sampan.lib.xdg import find_runtime_directory
@@ -175,7 +176,7 @@ def _set_up_privileges(config: DaemonConfig, instance: Instance) -> None:
 
 
 def _check_selinux(config: DaemonConfig) -> None:
-    """Refuse `selinux-enabled` on a machine with SELinux, since no labels are set."""
+    """Raise Unsupported for `selinux-enabled` on a host with SELinux: no labels are set."""
     if config.selinux_enabled and SELINUX_ENFORCE_FILE.exists():
         raise Unsupported("selinux-enabled can't be true: SELinux labels aren't set")
 
@@ -194,7 +195,7 @@ def _raise_file_limit() -> None:
 
 
 def _set_proxies(config: DaemonConfig) -> None:
-    """Put the configured proxies into the environment, for the daemon and its programs."""
+    """Export the configured proxies as lowercase and uppercase environment variables."""
     for name in ("http_proxy", "https_proxy", "no_proxy"):
         if value := getattr(config, name):
             os.environ[name] = os.environ[name.upper()] = value
@@ -247,7 +248,7 @@ async def _serve(
 
 
 async def _report_ready(daemon: "Daemon", instance: Instance) -> None:
-    """Wait until the daemon has settled, then notify systemd and log that it is ready."""
+    """Wait until the daemon has finished starting, then notify systemd and log that it is ready."""
     await daemon.settle()
     notify("READY=1")
     log.info(fields("daemon ready", data_root=instance.data_root, bridge=instance.bridge))

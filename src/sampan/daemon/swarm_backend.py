@@ -40,9 +40,9 @@ class LazySwarm:
     def __init__(
         self, directory: Path, workers: Workers, factory: "Callable[[], SwarmWiring]"
     ) -> None:
-        """`factory` imports the swarm and may block.
+        """Store the arguments without loading the swarm.
 
-        The path `directory` exists only on a member.
+        `factory` imports the swarm and may block. The path `directory` exists only on a member.
         """
         self._directory = directory
         self._workers = workers

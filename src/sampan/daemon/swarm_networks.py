@@ -108,7 +108,10 @@ class AllNetworks:
         return any(network.Name == name and network.Scope != SWARM_SCOPE for network in networks)
 
     async def remove(self, reference: str) -> None:
-        """Remove the swarm network with this reference, or else the local one."""
+        """Remove the swarm network with this reference, or else the local one.
+
+        Raises AmbiguousReference if a swarm network and a local one both have this name.
+        """
         network = await self._find_swarm_network(reference)
         if network is None:
             await self._local.remove(reference)

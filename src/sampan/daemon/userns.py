@@ -46,9 +46,9 @@ class InaccessibleDirectory(InvalidArgument):
 async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack) -> Remapping:
     """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
 
-    Always removes a previous daemon's view first. Logs the containers that can't be remapped, and
-    registers the cleanup on `stack`. Raises the errors of `resolve_remap`, Unavailable,
-    IdmapUnsupported and InaccessibleDirectory.
+    Returns NO_REMAPPING if it is off. Always removes a previous daemon's idmapped mount first. Logs
+    the containers that can't be remapped, and registers the cleanup on `stack`. Raises the errors
+    of `resolve_remap`, Unavailable, IdmapUnsupported and InaccessibleDirectory.
     """
     view = core.instance.exec_root / "shifted/snapshots"
     await core.workers.run(_remove_view, view)  # left by a killed daemon
@@ -99,7 +99,7 @@ def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
 
 
 def _remove_view(view: Path) -> None:
-    """Unmount the snapshots' id-shifted view, and remove its directory and the parent."""
+    """Unmount the snapshots' idmapped mount, and remove its directory and parent, if present."""
     unmount_below(view)
     with suppress(FileNotFoundError):
         view.rmdir()

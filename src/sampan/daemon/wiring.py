@@ -103,7 +103,7 @@ class Daemon:
         await self._stack.aclose()
 
     async def _start(self, stack: AsyncExitStack) -> None:
-        """Restore the containers, and start the services and the API; `stack` undoes it."""
+        """Restore the containers, start the services, and create `server`; `stack` undoes it."""
         config = self._config
         workers = Workers()
         storage = await workers.run(open_storage, self._instance, workers)
@@ -371,7 +371,7 @@ def _list_security_options(config: DaemonConfig, *, remapped: bool) -> tuple[str
 
 
 def _encode_list(values: Sequence[str]) -> str:
-    """Encode a list as dockerd does in the attributes of events."""
+    """Encode a list as compact JSON, as dockerd does in the attributes of events."""
     return json.dumps(list(values), separators=(",", ":"))
 
 

@@ -22,7 +22,8 @@ from sampan.wire.recorder.records import (
 
 Curve = tuple[str, str]  # the paths of a line and of the area below it
 
-# The marker class of each kind of fact (recorder/facts.py), the most important first.
+# The CSS class of each kind of fact (recorder/facts.py), the most important first: failure, deploy,
+# exit, healthy.
 MARKER_CLASSES = {
     "fault": "exited oom start-failed memory unhealthy update-failed swarm failed crash-loop",
     "deploy": "created updated changed",
@@ -77,7 +78,10 @@ def locate_time(report: LoadReport, time_s: float) -> float:
 def draw(
     report: LoadReport, points: Sequence[LoadPoint | RequestPoint], name: str, top: float
 ) -> Curve:
-    """Plot the points' field `name` on a scale up to `top`, with gaps where nothing ran."""
+    """Return the SVG line and area paths of the points' field `name`, on a scale up to `top`.
+
+    The paths have a gap where points are more than a step, and two minutes, apart.
+    """
     width = 1000 / len(list_slots(report))
     read = attrgetter(name)
     gap_s = max(report.Step, 120)  # the recorder's minutes drift, and sometimes skip a slot
@@ -98,7 +102,7 @@ def draw(
 
 
 def draw_small(report: LoadReport, points: Sequence[LoadPoint], name: str) -> Curve:
-    """Draw "Cpu" or "Memory" without a scale; small loads look small."""
+    """Draw a sparkline of "Cpu" or "Memory", with headroom so that small loads look small."""
     highest = max(map(attrgetter(name), points), default=0)
     return draw(
         report, points, name, max(highest * 1.1, 10) if name == "Cpu" else highest * 1.6 or 1
@@ -191,7 +195,7 @@ def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart
 
 
 def _round_up(value: float, *, is_decimal: bool) -> float:
-    """Round up to a round axis maximum whose half is also round."""
+    """Round up to 1, 2, 4, 6 or 8 times a power of 10, or else to 1 or 1.5 times a power of 2."""
     base, factors = (10, (1, 2, 4, 6, 8, 10)) if is_decimal else (2, (1, 1.5, 2))
     unit: float = base ** math.floor(math.log(value, base))
     return next((unit * factor for factor in factors if unit * factor >= value), value)

@@ -7,6 +7,7 @@ from msgspec import Struct
 from sampan.wire.recorder.records import LoadPoint, RecordedFact
 from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
 
+# The CSS class of each state: "well" is healthy, and "fault" is failing.
 _TONES = {
     **dict.fromkeys(("running", "healthy"), "well"),
     **dict.fromkeys(("unhealthy", "restarting", "dead"), "fault"),

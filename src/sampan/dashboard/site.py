@@ -72,6 +72,7 @@ class DashboardSite:
             self._templates.get_template(name)
 
     def make_app(self) -> web.Application:
+        """Return the app with the static files and the three pages, behind the access check."""
         app = web.Application(middlewares=[self._authorize])
         app.router.add_get("/static/{name}", partial(send_static, _PACKAGE))
         for path, view in (("service", show_service), ("safety", show_safety)):

@@ -75,11 +75,15 @@ async def stream_copy_progress(
 class VolumeCopier(ContainerOperation, kw_only=True):
     volumes: Volumes
     pauser: Pauser
+    # IDs of the containers that an earlier version paused for a copy.
     paused: Documents
     sweeper: TrashSweeper
 
     async def resume_paused(self) -> None:
-        """Unpause the containers that an earlier version paused for a copy. Call at startup."""
+        """Unpause the containers that an earlier version paused for a copy. Call at startup.
+
+        Deletes their records, even if a container is gone or not paused.
+        """
         for identifier, _ in await self.workers.run(self.paused.list_all):
             with suppress(Conflict, NotFound):
                 await self.pauser.unpause(identifier)
@@ -125,7 +129,11 @@ class VolumeCopier(ContainerOperation, kw_only=True):
     async def snapshot(
         self, name: str, requested_name: str, progress: CopyState, *, pause: bool
     ) -> str:
-        """Take a snapshot, publish its event, and return its name. `pause` pauses the writers."""
+        """Take a snapshot, publish its event, and return its name, which is generated if empty.
+
+        `pause` pauses the writers; otherwise running writers add a warning to `progress`. Raises
+        NoSuchVolume, DataClaimed, NoSpace and Cancelled, or an error for a bad or taken name.
+        """
         async with self._claim_for_copy(name) as (volume, location), self._make_draft() as draft:
             snapshots = VolumeSnapshots(volume)
             snapshot_name = await self.workers.run(snapshots.choose_name, requested_name)
@@ -135,6 +143,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         return snapshot_name
 
     async def remove_snapshot(self, name: str, snapshot_name: str) -> None:
+        """Delete a snapshot, without an event. Raises NotFound, DataClaimed and Unsupported."""
         async with self._claim_for_copy(name) as (volume, _):
             scratch = self.volumes.store.make_scratch_path()
             await self.workers.run(VolumeSnapshots(volume).remove, snapshot_name, scratch)
@@ -184,7 +193,11 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         return new_name
 
     async def export(self, name: str, *, pause: bool) -> AsyncIterator[bytes]:
-        """Yield a volume's content as a tar; with `pause` from a copy, as a client may be slow."""
+        """Yield a volume's content as a tar archive, holding a claim on the volume.
+
+        With `pause`, writers are paused for a temporary copy, which is then streamed: a client may
+        be slow.
+        """
         async with self._claim_for_copy(name) as (volume, location), AsyncExitStack() as stack:
             directory = volume.mountpoint.parent
             if pause and await self.claims.users.list_users([location]):
@@ -197,7 +210,8 @@ class VolumeCopier(ContainerOperation, kw_only=True):
     async def import_archive(self, name: str, archive: AsyncIterator[bytes]) -> None:
         """Fill a new or empty volume from a tar, atomically.
 
-        Raises Conflict if the volume isn't empty, or an error from the claims if it is in use.
+        A missing volume is created, with a `create` event. Raises Conflict if the volume isn't
+        empty, or an error from the claims if it is in use.
         """
         check_name(name)
         async with self._make_draft() as draft, AsyncExitStack() as stack:
@@ -285,7 +299,11 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         progress.add_bytes(0)
 
     def _check_free_space(self, source: Path, draft: Path) -> int:
-        """Return a tree's size. Raises NoSpace if a copy wouldn't fit even with an empty trash."""
+        """Return a tree's size.
+
+        Raises NoSpace if a copy wouldn't fit even with an empty trash. A file system with reflinks
+        is assumed to have enough space.
+        """
         size_bytes = measure_files(source)[0]
         free_bytes = shutil.disk_usage(draft).free
         if size_bytes > free_bytes and not can_clone(draft, draft):

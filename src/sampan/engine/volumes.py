@@ -71,7 +71,7 @@ class Volumes(Collaborator, kw_only=True):
                 del self._hold_counts[name]
 
     async def create(self, request: VolumeCreate) -> VolumeView:
-        """Create a volume, or return the existing volume of that name."""
+        """Create a volume and publish `create`, or return the existing volume of that name."""
         options = request.DriverOpts
         labels = request.Labels
         return make_volume_view(
@@ -202,7 +202,7 @@ class Volumes(Collaborator, kw_only=True):
         ]
 
     async def prune(self, filters: Filters) -> VolumesPruned:
-        """Remove unused volumes: anonymous ones, or all with the filter `all=true`.
+        """Remove unused volumes (anonymous ones, or `all`); return their names and total size.
 
         `list_prunable` selects them; a volume that has come into use is skipped. Publishes `prune`.
         """

@@ -63,13 +63,14 @@ class Alerts(Collaborator):
     queued: dict[str, QueuedMessage] = field(default_factory=dict)  # by receiver, oldest first
     _receivers: dict[str, AlertReceiver] = field(default_factory=dict)
     _backup_webhook: list[AlertReceiver] = field(default_factory=list)  # none or one
+    # By receiver ID: the last delivery error, and the last permanent rejection.
     _errors: dict[str, str] = field(default_factory=dict)
     _refusals: dict[str, str] = field(default_factory=dict)
     _senders: dict[str, asyncio.Task[None]] = field(default_factory=dict)
     _edit_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def reload(self) -> None:
-        """Read the receivers; if their file is damaged, keep the current receivers."""
+        """Read the receivers, dropping removed ones' queues; a damaged file changes nothing."""
         with suppress(Unavailable):  # `status` reports the error
             async with self._edit_lock:
                 self._set_receivers(await self._load())
@@ -219,7 +220,11 @@ class Alerts(Collaborator):
         return [key for key in self.queued if key.startswith(prefix)]
 
     async def _run_sender(self, receiver: AlertReceiver) -> None:
-        """Send heartbeats until cancelled, or drain the queue with exponential backoff."""
+        """Send a heartbeat every 45 s until cancelled, or send the queued messages in order.
+
+        A failed message is retried with a backoff of 2 to 120 s. On cancellation, a running
+        delivery gets 3 s to finish.
+        """
         while receiver.is_heartbeat:
             await asyncio.gather(
                 self._try_send(receiver, None), asyncio.sleep(HEARTBEAT_INTERVAL_S)
@@ -236,7 +241,10 @@ class Alerts(Collaborator):
             await asyncio.sleep(delay_s)
 
     async def _send_next(self, receiver: AlertReceiver, key: str) -> bool:
-        """Send a message; dequeue it and return True if delivered or permanently refused."""
+        """Send a queued message, unless another manager has; return False if it must be retried.
+
+        Otherwise dequeues it and calls `on_change`. Returns True if the key is no longer queued.
+        """
         message = self.queued.get(key)
         if message is None:
             return True

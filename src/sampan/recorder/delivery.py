@@ -135,7 +135,11 @@ class _RecipientsDropped(InvalidArgument):
 
 
 def _check_recipients(url: str) -> None:
-    """Raise InvalidArgument for an email recipient that Apprise would silently drop."""
+    """Raise InvalidArgument for an email recipient that Apprise would silently drop.
+
+    Checks the query of a `mailto` URL for repeated `to`, `cc` or `bcc` keys, addresses after a
+    separator, and recipients without `@`. Ignores other URLs.
+    """
     if not url.lower().startswith("mailto"):
         return
     query = url.partition("?")[2].replace(";", "&")  # Apprise splits at both
@@ -166,7 +170,10 @@ def _check_addresses(recipients: str) -> None:
 
 
 async def explain_risk(receiver: AlertReceiver) -> str:
-    """Return a warning if Apprise would send a password to an unverified SMTP server, or ""."""
+    """Return a warning for an email URL with a password and Apprise before 1.12, or else "".
+
+    Those versions don't verify the SMTP server's certificate. An unknown version counts as old.
+    """
     if not _MAIL_WITH_PASSWORD.match(receiver.url):
         return ""
     _, output = await _run_apprise("", "", "--version")

@@ -104,7 +104,7 @@ class DiskWatch(ContainerOperation, kw_only=True):
         ]
 
     def _format_resolution(self, subject: str) -> str:
-        """Return the wording for the resolution of a disk's problem."""
+        """Return "had free space again", "answered again" or "was no longer used" for a disk."""
         if self.problems[subject].fault.What == _NEARLY_FULL_TEXT and subject in self._disks:
             return "had free space again"
         is_used = subject in self._disks or subject in map(_make_disk_subject, self._locations)
@@ -155,7 +155,11 @@ class DiskWatch(ContainerOperation, kw_only=True):
         return sorted(sources - {""})
 
     async def _cache_mount(self, source: str) -> None:
-        """Cache a source's mount unless the entry is recent; on error mark it unresponsive."""
+        """Look up and cache a source's mount, unless the entry is newer than `settings.calm_s`.
+
+        An error or a timeout marks the source as unresponsive. Success clears that mark, unless the
+        source is a mount point.
+        """
         mount = self._locations.get(source)
         if mount and time.monotonic() - mount.found_s < self.settings.calm_s:
             return
@@ -182,7 +186,10 @@ class DiskWatch(ContainerOperation, kw_only=True):
         return paths
 
     async def _measure(self, path: str) -> DiskSpace | None:
-        """Return the disk's space, or None if it is gone or unresponsive; track which."""
+        """Return the disk's space, or None if it is gone or doesn't respond within 0.7 s.
+
+        Marks the path as unresponsive or clears that mark, and drops a gone disk's cached mounts.
+        """
         try:
             space = await self.workers.run_with_timeout(
                 _STAT_TIMEOUT_S, measure_disk, path, key=f"space of {path}"

@@ -73,7 +73,7 @@ class FactEntry(Struct, frozen=True):
     is_quiet: bool = False
     lines: Sequence[JsonLogRecord] | None = None
     watch: str = ""  # the watch that found the failure
-    concerns: tuple[str, ...] = ()  # the services that its finding names
+    concerns: tuple[str, ...] = ()  # the services that the watch's finding names
     is_down: bool = False  # a failed update has left the service without a running container
     is_swarm_update: bool = False  # the fact is a swarm service's failed update
 
@@ -177,9 +177,10 @@ class EventTranslator:
         )
 
     def _find_quote(self, note: EventNote, kind: str) -> str:
-        """Return the part of a fact's detail that may hold a health check's output.
+        """Return the part of a fact's detail that may hold a health check's output, or "".
 
-        Remembers which new containers had a health check, so that their update's failure is quoted.
+        That is an UNHEALTHY fact's output, or the reason of a failed update whose new container had
+        a health check; TRIAL facts record which containers had one.
         """
         container = note.container
         attributes = note.event.attributes
@@ -401,7 +402,10 @@ def _describe_note(container: Container, event: EngineEvent) -> _Description | N
 
 
 def _describe_failed_start(container: Container, attributes: Mapping[str, str]) -> _Description:
-    """Describe a failed start, without the runtime's error prefix; in an update it is a TRIAL."""
+    """Describe a failed start with its hint, without the runtime's error prefix.
+
+    The kind is START_FAILED, or TRIAL for a container in an update.
+    """
     reason = _START_ERROR_PREFIX.sub("", attributes["reason"]).removesuffix(": unknown")
     detail = f": {sanitize_line(reason)}"
     if hint := attributes.get("hint"):
@@ -412,7 +416,7 @@ def _describe_failed_start(container: Container, attributes: Mapping[str, str]) 
 
 
 def _read_health_output(container: Container, attributes: Mapping[str, str]) -> str:
-    """Return a check's output as one short line, or "" if the container opts out of the trash."""
+    """Return a check's output as one line of up to 200 characters; "" with `trash: false`."""
     is_private = container.control_labels.get(TRASH) == "false"
     return "" if is_private else sanitize_line(attributes["output"].strip(), 200)
 

@@ -39,6 +39,7 @@ SWARM_FAILURE = "swarm"
 FAILED = "failed"
 SUCCEEDED = "succeeded"
 CRASH_LOOP = "crash-loop"
+# The resolution or dismissal of a problem.
 OVER = "over"
 
 ENDING_KINDS = frozenset({STOPPED, FINISHED, REMOVED})
@@ -58,6 +59,7 @@ _SANITIZE_TABLE = {code: " " if code == 9 else None for code in (*_CONTROL_CODES
 class Problem(Struct, frozen=True):
     """A subject's failures since it was last healthy. `ending` is a later stop or removal."""
 
+    # The latest failure.
     fault: RecordedFact
     since_s: float
     crashes: int
@@ -65,8 +67,8 @@ class Problem(Struct, frozen=True):
     ending: RecordedFact | None = None
     watch: str = ""  # the name of the watch that found it
     gravity: int = 0  # the severity of its worst failure; 0: unknown
-    told: tuple[str, ...] = ()  # the `What` of each failure that was announced
-    told_s: float = 0  # the time of its last message; 0: none, or unknown
+    told: tuple[str, ...] = ()  # the `What` of each failure for which an alert was sent
+    told_s: float = 0  # the time of its last alert; 0: none, or unknown
     is_dismissed: bool = False
     # The services of a finding; their problems can't resolve before it.
     concerns: tuple[str, ...] = ()
@@ -131,12 +133,13 @@ def is_superseded_by(failure: RecordedFact, later: RecordedFact) -> bool:
 
 
 def is_update_pending(failure: RecordedFact, members: Sequence[Container]) -> bool:
-    """Return whether `failure` is a failed update, and no container has been replaced since."""
+    """Return whether `failure` is a failed update, and all `members` (at least one) predate it."""
     predates_failure = [member.created_ns / 1e9 < failure.Time for member in members]
     return failure.Kind == UPDATE_FAILED and bool(predates_failure) and all(predates_failure)
 
 
 def group_by_subject(containers: Iterable[Container]) -> defaultdict[str, list[Container]]:
+    """Group containers by `find_subject`; a missing subject yields an empty list."""
     groups = defaultdict[str, list[Container]](list)
     for container in containers:
         groups[find_subject(container)].append(container)

@@ -61,7 +61,7 @@ class RecorderJournal:
         self.failure = ""
         self._translator = EventTranslator(self._swap_image, is_rollback)
         self._facts: deque[FactEntry] = deque(maxlen=_MAX_PENDING_FACTS)  # that aren't written yet
-        self._events: deque[Row] = deque()  # likewise
+        self._events: deque[Row] = deque()  # that aren't written yet
         self._images: dict[str, ImageVersion] = {}  # that aren't written yet
         self._event_number_base = now_ns()  # makes the numbers of this daemon's events unique
         self._last_expiry_s: float | None = None
@@ -143,7 +143,10 @@ class RecorderJournal:
         return entries
 
     def _swap_image(self, subject: str, image: ImageVersion) -> ImageVersion | None:
-        """Queue the subject's new image for writing, and return its previous image."""
+        """Queue the subject's new image for writing, and return its previous image.
+
+        Returns None if it had none, or if the database is unavailable.
+        """
         previous = self._images.get(subject)
         self._images[subject] = image
         with suppress(Unavailable), self.store.transaction() as connection:
@@ -257,7 +260,10 @@ class RecorderJournal:
 
 
 def _truncate_event(event: EngineEvent) -> EngineEvent:
-    """Return the event within the size limit, dropping the longest third-party labels first."""
+    """Return the event with its action and its attributes each limited to 8,000 characters.
+
+    Drops whole attributes, the longest third-party labels first.
+    """
     attributes = event.attributes
     remaining = _MAX_EVENT_CHARACTERS
     size = sum(map(len, attributes)) + sum(map(len, attributes.values()))

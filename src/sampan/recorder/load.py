@@ -49,7 +49,10 @@ class LoadSampler:
             self._polls.setdefault(subject, []).append(totals)
 
     def record_limit_reached(self, container: Container) -> None:
-        """Record the container's memory limit as a measurement: the kernel saw that peak."""
+        """Add a poll whose memory is the container's limit: the kernel saw that peak.
+
+        The other values repeat the subject's last poll, or are 0.
+        """
         limit_kb = container.host.Memory // 1024
         polls = self._polls.setdefault(find_subject(container), [])
         _, sum_of_limits_kb, *rates = polls[-1] if polls else (0, limit_kb, 0, 0, 0)

@@ -23,7 +23,7 @@ MEMORY_SUBJECT = "the memory"
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _MEMINFO = Path("/proc/meminfo")
 _ZFS_ARC_STATS = Path("/proc/spl/kstat/zfs/arcstats")
-# keys of marks
+# Keys and values in the store's key-value table.
 _BOOT_KEY = "boot"
 _ENGINE_KEY = "engine"
 _ENGINE_RUNNING = "runs"
@@ -115,7 +115,7 @@ class MachineWatch(Collaborator, kw_only=True):
         return list(filter(None, (self._evaluate_memory(memory), self._evaluate_reboot())))
 
     def _evaluate_memory(self, memory: MemorySpace) -> ProblemFinding | None:
-        """Track low memory, and return a finding once it has persisted long enough.
+        """Track low memory; return a finding after `failure_threshold_s`, or at once if it is open.
 
         Low is under 1 GiB or 5% of the total, whichever is less; twice that while the problem is
         open.

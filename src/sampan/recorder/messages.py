@@ -75,7 +75,12 @@ def make_message(
     *,
     is_reminder: bool = False,
 ) -> QueuedMessage:
-    """Return the alert for a problem and its related findings, or for its resolution."""
+    """Return the alert for a problem and its related findings, or for its resolution.
+
+    The text starts with "HOST: ", then "resolved: " or "still open: " if applicable, and ends with
+    the log `lines` and the fact's command. `context` follows the first sentence. Markup is
+    neutralized.
+    """
     resolved = fact.Problem
     prefix = "resolved: " if resolved else "still open: " if is_reminder else ""
     head = f"{socket.gethostname()}: {prefix}{fact.Subject}"

@@ -131,7 +131,10 @@ class Problems:
         return is_new_exit and problem.fault.ContainerId in self._awaited
 
     def _follow_rename(self, fact: RecordedFact) -> None:
-        """Move a problem to the new name, also that of another version of the same service."""
+        """Move the problem of the fact's previous subject to its new one, and clear its ending.
+
+        Does nothing without a problem, or if its container was removed and another took the name.
+        """
         problem = self.open.get(fact.Former)
         if problem is None:
             return
@@ -157,7 +160,7 @@ class Problems:
             alert_subject = service or subject
             waited_s = now_s - self._opened_s.get(alert_subject, 0)
             has_settled = waited_s >= self._choose_delay_s(self.open[alert_subject])
-            # So `status` must not show it any longer.
+            # A resolved finding skips the delay, so that `status` stops showing it.
             is_resolved = bool(service and problem.ending)
             if problem.is_announced or not (has_settled or is_resolved):
                 continue
@@ -183,7 +186,11 @@ class Problems:
         return covering is not None and not covering.is_dismissed
 
     def _choose_delay_s(self, problem: Problem) -> float:
-        """Return how long to wait between opening and announcing the problem."""
+        """Return how long to wait between opening and announcing the problem.
+
+        That is 0 for a component's report, at least `calm_s / 5` for an exit that a client awaited,
+        and otherwise `alert_delay_s`.
+        """
         if _is_reported(problem):
             return 0
         if self._is_awaited(problem):  # its client may fetch logs and files before it removes it
@@ -213,7 +220,7 @@ class Problems:
                 self._forget(subject)
 
     def dismiss(self, subject: str, actor: str) -> RecordedFact:
-        """Hide a problem until it next happens, and return the fact that says so."""
+        """Hide an open problem until it recurs, and return the dismissal fact, with `Time` 0."""
         problem = self.open[subject]
         self.open[subject] = replace(problem, is_announced=True, is_dismissed=True)
         return RecordedFact(
@@ -293,7 +300,12 @@ class Problems:
     def _find_ending(
         self, problem: Problem, members: Sequence[Container], swarm: Mapping[str, object] | None
     ) -> RecordedFact | None:
-        """Return the fact that would resolve the problem in this state; None if still failing."""
+        """Return the fact that would resolve the problem in this state; None if still failing.
+
+        In order: recovered if a member or the swarm service runs; the recorded ending; stopped if a
+        user stopped all members; left to the managers for a swarm problem on a non-manager; gone
+        for a task or without members.
+        """
         if any(is_failing(member, problem.since_s) for member in members):
             return None
         failure = problem.fault

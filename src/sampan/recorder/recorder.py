@@ -111,7 +111,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         )
 
     async def run(self) -> None:
-        """Record and alert until cancelled."""
+        """Record notes, poll periodically and send alerts until cancelled; errors are logged."""
         self.events.note_observers.append(self._handle_note)
         next_poll_s = 0.0
         while True:
@@ -341,7 +341,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             await self.workers.run(self.journal.write, state)
 
     async def _alert(self, fact: RecordedFact, *, is_reminder: bool = False) -> None:
-        """Log the fact, and queue its alert if there are receivers."""
+        """Log the fact without container output, and queue its alert if there are receivers."""
         log.warning("%s", facts.add_text(facts.drop_quote(fact)).Text)  # the log is never purged
         if await self.alerts.has_receivers():
             self.alerts.enqueue(
@@ -349,6 +349,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             )
 
     def _is_rollback(self, container: Container, previous_id: str) -> bool:
+        """Return whether the change that replaced the container `previous_id` was a rollback."""
         change = find_replacing_change(
             self.histories.list_changes(container.history_key), previous_id
         )

@@ -109,6 +109,7 @@ class RecorderRouter(Collaborator, kw_only=True):
         return await report_status(self.recorder, self.backups)
 
     async def _list_subjects(self, call: EngineCall) -> web.Response:
+        """Flush, and reply with the subjects and their containers."""
         from sampan.recorder.subjects import list_subjects
 
         return call.reply_plain(await list_subjects(self.recorder))

@@ -13,7 +13,11 @@ _DEFAULTS = {"keep": "30d", "max": "50m", "calm": "5m"}
 
 
 class RecorderSettings(Struct, frozen=True):
-    """A problem resolves after `calm_s` without a failure; other delays derive from that."""
+    """The recorder's limits. `keep_s` is the retention period; 0 disables the history.
+
+    A problem resolves after `cooldown_s` (the key `calm`) without a failure; other delays derive
+    from that.
+    """
 
     keep_s: float
     max_bytes: int
@@ -21,17 +25,17 @@ class RecorderSettings(Struct, frozen=True):
 
     @property
     def poll_interval_s(self) -> float:
-        """The polling interval for load, disks and open problems."""
+        """The polling interval for load, disks and problems: `cooldown_s / 8`, at most 15 s."""
         return min(15.0, self.calm_s / 8)
 
     @property
     def failure_threshold_s(self) -> float:
-        """The time after which a failing site or low memory becomes a problem."""
+        """The time after which a failing site or low memory is a problem: 40% of the cooldown."""
         return self.calm_s * 2 / 5
 
     @property
     def alert_delay_s(self) -> float:
-        """The delay before an exit's alert, which lets a crash loop become apparent."""
+        """The delay before an alert, to reveal a crash loop: `cooldown_s / 2`, at most 5 s."""
         return min(5.0, self.calm_s / 2)
 
 

@@ -126,7 +126,11 @@ class RecorderStore:
         return sorted(self.path.parent.glob(f"{self.path.name}{_DAMAGED_SUFFIX}*"))
 
     def _connect(self) -> sqlite3.Connection:
-        """Open or create the database with an exclusive lock. Raises OSError if it is too new."""
+        """Open or create the database with an exclusive lock, and reserve space for its WAL.
+
+        Creates missing tables. Raises OSError if a newer release wrote it. Closes the connection on
+        any error.
+        """
         os.close(os.open(self.path, os.O_CREAT | os.O_CLOEXEC, 0o600))
         self._connection = sqlite3.connect(self.path, check_same_thread=False, timeout=0.1)
         try:
@@ -195,9 +199,11 @@ class RecorderStore:
                 connection.executemany(_ADD_REQUESTS, [(step, *row) for row in sums])
 
     def read_marks(self) -> dict[str, str]:
+        """Return the watches' key-value table."""
         return dict(self.query("SELECT * FROM marks"))
 
     def write_marks(self, marks: Mapping[str, str]) -> None:
+        """Insert or replace these entries of the watches' key-value table."""
         with self.transaction() as connection:
             connection.executemany("INSERT OR REPLACE INTO marks VALUES (?, ?)", marks.items())
 

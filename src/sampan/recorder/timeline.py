@@ -250,7 +250,7 @@ class Timelines(Collaborator):
         return [replace(fact, Subject=subject) for fact in history]
 
     def _read_context(self, headline: RecordedFact) -> str:
-        """Describe the last change in the day before a failure, or the stop before a removal."""
+        """Describe the last change in the day before a failure or stop before a removal, or ""."""
         kinds = _CONTEXT_KINDS_SQL.get(headline.Kind, _CHANGE_KINDS_SQL if headline.Since else "''")
         span = (headline.Since or headline.Time) - DAY_S, headline.Time
         condition = f"subject = ? AND kind IN ({kinds}) AND time BETWEEN ? AND ?"
@@ -262,7 +262,11 @@ class Timelines(Collaborator):
         return ""
 
     def _read_lines(self, headline: RecordedFact) -> list[str]:
-        """Return the retained log lines of the run that the headline belongs to."""
+        """Return the retained log lines of the run that the headline belongs to. Blocks.
+
+        That is the next saved run for `unhealthy` and `memory`, and the last one up to the headline
+        for other failures and for endings. Other facts yield [].
+        """
         runs = self.read_facts("container = ? AND log NOT NULL", headline.ContainerId)
         if headline.Kind in {facts.UNHEALTHY, facts.MEMORY}:  # that run continued
             runs = [run for run in runs if run.Time > headline.Time][:1]
@@ -275,7 +279,7 @@ class Timelines(Collaborator):
     def _advise(
         self, timeline: SubjectTimeline, headline: RecordedFact, members: Sequence[Container]
     ) -> Iterator[Advice]:
-        """Yield suggested commands to investigate, roll back or restart."""
+        """Yield advice on logs, memory, the headline, related findings, rollback and restart."""
         subject = timeline.Subject
         history = timeline.Facts or [headline]
         runs = [run.Time for run in history if run.Log]
@@ -405,7 +409,7 @@ def _is_likely_cause(update: RecordedFact, headline: RecordedFact) -> bool:
 
 
 def _completes_update(operation: RecordedFact | None, fact: RecordedFact) -> bool:
-    """Return whether a fact merely completes an update: the new start, or the old stop."""
+    """Return whether a fact is an update's new start or old stop, within ten minutes of it."""
     if operation is None or fact.Time - operation.Time > 600:
         return False
     is_other = fact.ContainerId != operation.ContainerId
@@ -417,7 +421,11 @@ def _completes_update(operation: RecordedFact | None, fact: RecordedFact) -> boo
 
 
 def _drop_repetitions(history: Sequence[RecordedFact]) -> list[RecordedFact]:
-    """Drop facts that a more detailed fact repeats; mark those of replaced containers."""
+    """Drop facts that a more detailed fact repeats; mark those of replaced containers.
+
+    The detailed fact must follow within 30 s, and inherits the saved log. A resolution with the
+    time of a recent fact is dropped. The mark is " (the old container)" in an ending's detail.
+    """
     retained: list[RecordedFact] = []
     newest: dict[str, str] = {}  # the id of the last container of each name
     for fact in history:
@@ -440,7 +448,7 @@ def _drop_repetitions(history: Sequence[RecordedFact]) -> list[RecordedFact]:
 async def _choose_diagnosis(
     timeline: SubjectTimeline, members: Sequence[Container], live: LiveContainers
 ) -> Diagnosis | None:
-    """Return the diagnosis of the headline's failure, or else that of a current container."""
+    """Return the headline's diagnosis unless outdated, or else one of up to three members'."""
     headline = timeline.Headline
     if headline and headline.Diagnosis and not _is_outdated(headline, timeline, members):
         return headline.Diagnosis
@@ -476,7 +484,8 @@ def _is_outdated(
 def _needs_diagnosis(container: Container, timeline: SubjectTimeline) -> bool:
     """Return whether a container is running, or its last exit is not recorded yet.
 
-    A recorded failure was diagnosed when it happened. The evidence may have changed since.
+    False during an update, after a failed start, and for exited tasks and job runs. A recorded
+    failure was diagnosed when it happened, and the evidence may have changed since.
     """
     state = container.state
     if container.succession:

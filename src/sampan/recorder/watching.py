@@ -32,7 +32,11 @@ class Watches(Collaborator):
     _completed: dict[str, ProblemWatch] = field(default_factory=dict)  # since `take_entries`
 
     async def poll(self) -> None:
-        """Start each watch that isn't still running, and wait up to a second for the results."""
+        """Start each watch that isn't still running, and wait up to a second for the results.
+
+        First waits for running watches until their own deadline. `take_entries` returns the
+        results.
+        """
         await self._await_results()  # running watches may return results from before this call
         for watch in (*self.builtin, *self.registered):
             task = self._tasks.get(watch.name)

@@ -152,7 +152,8 @@ class ApiServer:
     ) -> None:
         """Accept clients on a bound socket, including those that wait in its backlog.
 
-        `tls` is called for each connection, so certificates may be replaced at any time.
+        Returns once it is listening. `tls` is called for each connection, so certificates may be
+        replaced at any time.
         """
         protocol_factory: Callable[[], asyncio.Protocol] = self._server
         if tls is not None:

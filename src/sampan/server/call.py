@@ -89,7 +89,10 @@ class EngineCall(Struct, frozen=True):
         return self.request.query.getall(name, [])
 
     def flag(self, name: str, *, default: bool = False) -> bool:
-        """Return a query parameter as a boolean, by dockerd's rules."""
+        """Return a query parameter as a boolean, or `default` if it is absent.
+
+        "", "0", "no", "false" and "none" are false, in any case; everything else is true.
+        """
         value = self.request.query.get(name)
         return default if value is None else value.strip().lower() not in _FALSE_VALUES
 
@@ -104,6 +107,7 @@ class EngineCall(Struct, frozen=True):
             raise InvalidArgument(f'strconv.Atoi: parsing "{value}": invalid syntax') from None
 
     def filters(self) -> Filters:
+        """Parse the query's `filters`. Raises InvalidArgument."""
         return filters.parse(self.request.query.get("filters"))
 
     async def body(self, kind: type[Body]) -> Body:
@@ -119,7 +123,10 @@ class EngineCall(Struct, frozen=True):
         return codec.decode(data, kind) if data and data != b"null" else None
 
     async def _read_json(self) -> bytes:
-        """Return the body's bytes. Raises InvalidArgument for a non-JSON type, or BodyTooLarge."""
+        """Return the body's bytes, stripped; b"" for a request with neither type nor body.
+
+        Raises InvalidArgument for a non-JSON type, and BodyTooLarge above 16 MiB.
+        """
         request = self.request
         content_type = request.headers.get("Content-Type")
         if content_type is None and not request.can_read_body:
@@ -145,7 +152,7 @@ class EngineCall(Struct, frozen=True):
         return keychain.parse_config_header(self.request.headers.get("X-Registry-Config"))
 
     def platform(self) -> Platform | None:
-        """Return the query's `platform`, given as `os/arch[/variant]` or (API 1.48) as JSON."""
+        """Return the query's `platform`: `os/arch[/variant]` or JSON (API 1.48); None if empty."""
         text = self.text("platform")
         return _parse_platform(text) if text else None
 

@@ -150,7 +150,11 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         return await handler(call)
 
     async def _start(self, handler: Handler, call: EngineCall) -> web.StreamResponse:
-        """Start the container, through its rolling update if it is a pending successor."""
+        """Start a pending successor through its rolling update and respond 204; else call
+        `handler`.
+
+        A dropped successor is created again first.
+        """
         call = await self._renew_successor(call)
         if await self.updates.start(call.subject, _read_user_agent(call)):
             return call.empty()
@@ -170,7 +174,10 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
     async def _list(self, handler: Handler, call: EngineCall) -> web.StreamResponse:
         """List containers, showing Compose a pending update as created or outdated.
 
-        A list filtered by project first calls `recreate_attached`; it is not read-only.
+        Only Compose's two full project lists change: the one that it starts from shows the
+        successors, and the one that it compares hashes with shows outdated containers. Other lists
+        go to `handler`. A list filtered by project first calls `recreate_attached`; it is not
+        read-only.
         """
         agent = _read_user_agent(call)
         filters = call.filters()

@@ -228,7 +228,10 @@ class ClientConnection(web.RequestHandler):
         return duplicate, self._gate.release()
 
     def parse_upload(self, rest: bytes = b"") -> None:
-        """Resume reading, and feed the parser a buffered upload or the `rest` of a detached one."""
+        """Resume reading, and feed the parser a buffered upload or the `rest` of a detached one.
+
+        Does nothing if there is neither, or if the connection is closed or hijacked.
+        """
         if (rest or self._gate.uploading) and self.transport is not None:
             self.transport.resume_reading()
             super().data_received(rest or self._gate.release())

@@ -42,6 +42,7 @@ class _State(Enum):
     HEAD = auto()
     PASSING = auto()
     BODY = auto()
+    # After an upgrade request: all input is buffered for the new protocol.
     KEPT = auto()
     UPLOAD = auto()
 

@@ -136,7 +136,7 @@ class RawStream(asyncio.Protocol):
         self._transport.resume_reading()
 
     async def finish(self) -> None:
-        """End the output: shut down our side, wait briefly for the client to close, and close."""
+        """Discard input, shut down our side, wait up to 2 s for the client's EOF, and close."""
         self.discard_input()
         if not self._transport.is_closing() and self._transport.can_write_eof():
             with suppress(OSError):

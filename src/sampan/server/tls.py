@@ -71,6 +71,7 @@ class TlsLink(asyncio.Protocol):
         """Let asyncio close the socket: the client has disconnected."""
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Cancel the handshake timer, and notify the protocol above if there is one."""
         if self._handshake_timer is not None:
             self._handshake_timer.cancel()
         if self._upper is not None:

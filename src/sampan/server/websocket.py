@@ -54,7 +54,10 @@ class WebSocketStream:
                     return b""
 
     async def write(self, data: bytes) -> None:
-        """Send output, without frame headers. Raises ConnectionResetError on a disconnect."""
+        """Send output without frame headers, as binary or (before API 1.28) as UTF-8 text.
+
+        Sends nothing for an empty payload. Raises ConnectionResetError on a disconnect.
+        """
         payload = self._strip_frames(data)
         if not payload:
             return

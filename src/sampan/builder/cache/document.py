@@ -41,8 +41,8 @@ class ExportedStep(msgspec.Struct, frozen=True, kw_only=True):
     """One step in a cache document.
 
     `base` is the parent image's id, or empty for scratch. `config` is the exact JSON whose digest
-    is the image id. The image has the layers of `base` plus `layer`. For `apart`, see
-    keys.CacheKey.
+    is the image id. The image has the layers of `base` plus `layer`. The field "apart" holds the
+    step's layer key (see keys.CacheKey).
     """
 
     key: str
@@ -105,7 +105,7 @@ def _find_step_layer(step: SolvedStep) -> LocalLayer | None:
 def select_final_steps(
     results: Sequence[ImageState], steps: Sequence[SolvedStep]
 ) -> list[SolvedStep]:
-    """Return the steps that the results are built on, without other stages (mode=min)."""
+    """Return the steps that the results are built on, in order, without other stages (mode=min)."""
     by_image = {step.result.identity: step for step in steps}
     final_steps: dict[str, SolvedStep] = {}
     for result in results:

@@ -77,7 +77,10 @@ class CacheWithImports(CacheView, kw_only=True):
     imports: Sequence[ImportedCache]
 
     async def find(self, key: CacheKey, step: StepLocation) -> VertexResult | None:
-        """Find a step's result locally, or import it into the cache; import errors are logged."""
+        """Find a step's result locally, or import it into the cache; return None on a miss.
+
+        An import that raises SampanError is logged, and the next one is tried.
+        """
         cached_step = await self.cache.find(key, step)
         if cached_step is not None:
             return cached_step
@@ -168,7 +171,10 @@ class CacheWithImports(CacheView, kw_only=True):
 
 
 def check_extends_base(spec: ImageSpec, layers: Sequence[Descriptor], base: Image | None) -> None:
-    """Check that an imported step's layers and history extend `base`. Raises BadCacheDocument."""
+    """Raise BadCacheDocument unless a step adds at most one layer and history entry to `base`.
+
+    `layers` must also have one entry for each diff ID of `spec`.
+    """
     base_spec = ImageState(base).spec
     diff_ids = spec.rootfs.diff_ids
     base_diff_ids = base_spec.rootfs.diff_ids

@@ -1,7 +1,7 @@
 """Cache keys: a step's inputs as one digest and, to explain a miss, by name.
 
     key = sha256 over kind, base, parts          base: the identity of the parent state
-    apart = sha256 over kind, layers, parts      COPY: its layer fits on an image with these layers,
+    layer_key = sha256(kind, layers, parts)      COPY: its layer fits on an image with these layers,
                                                  and with --link on any
 
 The digest covers everything that can affect the result: arguments, environment, the whole config
@@ -40,7 +40,7 @@ class KeyParts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 class CacheKey(msgspec.Struct, frozen=True):
     """Identifies the inputs of a step.
 
-    `digest` covers everything. `apart`, the layer key, leaves out the base image or all but its
+    `digest` covers everything. `layer_key` leaves out the base image or all but its
     layers, so that COPY's layer can be reused on another one; it is empty if the step depends on
     its base. `record` is the step's history entry, or None if the result depends on more than that
     entry.
@@ -104,7 +104,7 @@ def _shorten_all(values: Mapping[str, object]) -> dict[str, str]:
 
 
 def _shorten(value: object) -> str:
-    """Return the value as text, or `#` and a short hash if the text is long."""
+    """Return the value as text or JSON; above 120 characters, `#` and 16 digits of its hash."""
     text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
     return text if len(text) <= _MAX_VALUE_CHARS else f"#{_hash_json(value)[:_HASH_DIGITS]}"
 

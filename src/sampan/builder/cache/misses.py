@@ -92,7 +92,10 @@ def _compare_arguments(previous: StepInputs, current: StepInputs) -> list[Reason
 
 
 def _explain_base(previous: StepInputs, current: StepInputs) -> Reason:
-    """Blame a cache miss on the base image (for a first step) or on the parent step."""
+    """Return PARENT for a later step, or BASE for a stage's first step.
+
+    BASE has the old and new names on FROM if they differ, and otherwise the two image IDs.
+    """
     if not current.first:
         return Reason(Changed.PARENT)
     if previous.base in {"", current.base}:

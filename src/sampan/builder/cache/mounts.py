@@ -95,9 +95,10 @@ class CacheMounts:
 
     @asynccontextmanager
     async def acquire(self, spec: CacheMountSpec, fill: Fill | None = None) -> AsyncIterator[Path]:
-        """Hold a cache's directory for a step; wait while it is locked or being removed.
+        """Yield a cache's directory for a step, creating it if needed, and record the use.
 
-        `fill` writes the initial content of a new cache, and may block.
+        Waits while the cache is locked or being removed. `fill` writes the initial content of a new
+        cache, and may block.
         """
         key = spec.key
         number = await self._acquire_copy(spec)

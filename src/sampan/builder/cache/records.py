@@ -53,6 +53,7 @@ class CachedStep(msgspec.Struct, frozen=True, kw_only=True):
     created_ns: int
     used_ns: int
     uses: int = 0
+    # The step's inputs when it was built, to explain a later cache miss.
     before: StepInputs
 
 
@@ -228,7 +229,10 @@ class BuildCache:
     # --- in a worker ------------------------------------------------------------------------
 
     def _find(self, key: CacheKey, step: StepLocation) -> ImageState | None:
-        """Return a step's cached image, if any, and record the use and the step's location."""
+        """Return a step's cached image, or None; a hit records the use and the step's location.
+
+        An entry whose image is gone is deleted.
+        """
         state = self._use_entry(key.digest)
         if state is not None and step.text:
             self._record_locations(key, step)
@@ -300,7 +304,7 @@ class BuildCache:
             return ""
 
     def _explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
-        """Explain a cache miss by comparing the step's inputs with its last build's."""
+        """Compare the step's inputs with its last build's, found by text or else by index."""
         previous = None
         for location in step.lookup_keys():
             last_key = self._resolve_lookup_key(f"{_LOCATION_PREFIX}{location}")

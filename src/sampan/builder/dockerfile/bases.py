@@ -54,7 +54,11 @@ def is_reference(text: str) -> bool:
 
 
 def check_bases(file: Dockerfile, build_args: Mapping[str, str | None]) -> None:
-    """Check that each FROM names an earlier stage or a valid image reference. Raises BadBase."""
+    """Check that each FROM names an earlier stage or a valid image reference or ID.
+
+    Expands global ARGs, with placeholders for the platform arguments. Raises BadBase, or
+    ExpansionFailed.
+    """
     variables = dict.fromkeys(PLATFORM_ARGUMENTS, "x") | list_global_arguments(file, build_args)
     for stage in file.stages:
         base = stage.base

@@ -48,7 +48,7 @@ class InstructionFlags:
             self._values.setdefault(name, []).append(value)
 
     def _parse_boolean(self, name: str, value: str) -> str:
-        """Return a boolean flag's value as "true" or "false"; refuse any other value."""
+        """Return "true" or "false" for these values in any case; else raise BadInstruction."""
         lower = value.lower()
         if lower not in {"true", "false"}:
             raise BadInstruction(
@@ -104,7 +104,7 @@ def _make_command(node: ParsedLine) -> kinds.ProgramLine:
 
 
 def _list_pairs(node: ParsedLine) -> tuple[tuple[str, str], ...]:
-    """Return the name and value pairs of an ENV or LABEL line; refuse blank names."""
+    """Return ENV's or LABEL's pairs. Raises BadInstruction for none, or for a blank name."""
     _require_arguments(node)
     pairs = tuple(zip(node.words[::2], node.words[1::2], strict=True))
     if not all(name for name, _ in pairs):

@@ -16,7 +16,10 @@ def make_matcher(pattern: str, *, match_children: bool = False) -> Matcher:
 
 
 def _split_pattern(pattern: str) -> list[str]:
-    """Split a pattern into stars and regular expressions of one character each."""
+    """Split a pattern into STAR, DIRECTORIES (`**/`), ANY (`**`) and one-character regexes.
+
+    Raises re.error for an unclosed `[`.
+    """
     segments: list[str] = []
     position = 0
     while position < len(pattern):

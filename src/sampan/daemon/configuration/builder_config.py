@@ -42,7 +42,9 @@ class BuilderConfig(Struct, frozen=True):
     """Builder settings. 0, None and () select the defaults."""
 
     max_parallelism: int = 0
+    # Whether garbage collection of the build cache is enabled.
     collects: bool = True
+    # The size limit of the build cache.
     kept_bytes: int | None = None
     policy: tuple[CachePruneOptions, ...] = ()
     entitlements: frozenset[str] = DEFAULT_ALLOWED
@@ -100,7 +102,10 @@ def _parse_rule(value: Any) -> CachePruneOptions:
 
 
 def _parse_filters(value: Any) -> dict[str, tuple[str, ...]]:
-    """Parse `["name=value"]`, or the older `{"name": {"value": true}}`."""
+    """Parse `["name=value"]`, or the older `{"name": {"value": true}}`, into values by name.
+
+    List entries are stripped and their names lowercased. Raises ValueError for one without "=".
+    """
     filters: dict[str, tuple[str, ...]] = {}
     if isinstance(value, dict):
         return {name: tuple(values) for name, values in value.items()}
@@ -126,7 +131,10 @@ def _parse_size(value: Any) -> int:
 
 
 def _parse_object(value: Any, keys: set[str]) -> Mapping[str, Any]:
-    """Return a JSON object with its keys in lower case. Raises KeyError for unknown keys."""
+    """Return a JSON object with its keys in lower case.
+
+    Raises TypeError if the value is no object, and KeyError for keys outside `keys`.
+    """
     if not isinstance(value, dict):
         raise TypeError
     members = {name.lower(): item for name, item in value.items()}

@@ -31,11 +31,10 @@ def choose_driver(
     *,
     find_obstacle: Callable[[CgroupLayout], str] = scopes.find_unavailable_reason,
 ) -> CgroupDriver:
-    """Return the configured cgroup driver, or cgroupfs with a warning where systemd can't work.
+    """Return the configured cgroup driver, or "none" with a warning without access to cgroups.
 
-    `find_runtime` returns the default runtime's path.
-
-    Without access to cgroups, the driver is "none".
+    Falls back to cgroupfs, with a warning that is also logged, if the engine is rootless or the
+    host or the runtime doesn't support systemd. `find_runtime` returns the default runtime's path.
     """
     privileges = read_privileges()
     if not privileges.has_cgroups:

@@ -16,7 +16,7 @@ from sampan.wire.versions import MAX_API_VERSION, parse_version
 
 
 class FixedSetting(Struct, frozen=True):
-    """A setting that is not configurable. `fits` returns whether a value is accepted."""
+    """A setting that is not configurable. `accepts` returns whether a value is accepted."""
 
     setting: Setting
     fits: Callable[[Any], bool]

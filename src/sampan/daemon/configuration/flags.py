@@ -77,7 +77,7 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
 
 
 def _make_flag(name: str, short: str, setting: Setting) -> Flag:
-    """Return a flag that keeps its values as text."""
+    """Return a boolean or repeatable flag with text values, as an alias of the setting's flag."""
     kind = "bool" if setting.kind is SettingKind.BOOLEAN else "list"
     return Flag(f"{short and f'-{short}, '}--{name} {kind}", check=str, alias_of=setting.flag)
 

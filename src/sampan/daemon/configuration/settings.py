@@ -38,6 +38,7 @@ class Setting(Struct, frozen=True):
     key: str
     kind: SettingKind
     field: str
+    # The help text; for a fixed dockerd setting, why other values are refused.
     about: str
     short: str = ""
     live: bool = False

@@ -153,7 +153,7 @@ def _check_subnet(text: str, version: int) -> None:
 
 
 def _check_bip(text: str) -> None:
-    """Raise InvalidArgument unless `bip` is an IPv4 host address with a prefix length."""
+    """Raise InvalidArgument unless `text` is an IPv4 host address with a prefix length."""
     try:
         bridge = ipaddress.IPv4Interface(text if "/" in text else "")
     except ValueError:

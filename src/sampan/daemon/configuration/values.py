@@ -67,7 +67,7 @@ def _parse_ulimit(text: str) -> tuple[int, int]:
 
 
 def _parse_options(values: Sequence[str]) -> dict[str, dict[str, str]]:
-    """Parse each `driver=option=value`."""
+    """Parse each `driver=option=value` into `{driver: {option: value}}`; missing parts are ""."""
     options: dict[str, dict[str, str]] = {}
     for driver, text in _split_pairs(values):
         name, _, value = text.partition("=")

@@ -95,7 +95,10 @@ class DomainWiring:
         return await self._domains.list_unused_file_problems() if self._domains else []
 
     def _handle_event(self, event: EngineEvent) -> None:
-        """Load and wake the domain workers when a container with a domain changes."""
+        """Load the domain service and update the upstreams when a container with a domain changes.
+
+        `create`, `start` and `destroy` also trigger an update of the proxy's configuration.
+        """
         if event.action.startswith(_REPLICA_ACTIONS) and DOMAIN in read_labels(event.attributes):
             domains = self._load()
             domains.dispatch.wake()

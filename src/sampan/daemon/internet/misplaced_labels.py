@@ -32,7 +32,7 @@ def read_misplaced_label(files: Sequence[str], service: str, label: str) -> str:
 
 
 def _read_regular_file(name: str) -> bytes:
-    """Return a regular file's content; empty for any other file type, or above 1 MiB."""
+    """Return a regular file's content; empty for other types or above 1 MiB. Raises OSError."""
     path_fd = os.open(name, os.O_PATH | os.O_CLOEXEC)
     try:
         info = os.fstat(path_fd)

@@ -84,7 +84,7 @@ class SwarmNetworkAttacher:
         return AttachmentController(self, task)
 
     def record_address(self, task: Task) -> None:
-        """Hand the task's address to the `attach` call that waits for it."""
+        """Store the task's address in its first network, and wake the waiting `attach` calls."""
         attachment = task.networks[0]
         ips = [text.partition("/")[0] for text in attachment.addresses]
         ipv6 = next((text for text in ips if ":" in text), "")
@@ -138,7 +138,7 @@ class AttachmentController:
         self._attacher.record_address(self._task)
 
     async def wait(self) -> None:
-        """Wait until the container has left the network, then forget the task."""
+        """Publish the address, wait until the container leaves or fails to join, then forget it."""
         self._attacher.record_address(self._task)  # also after a restart
         await self._attacher.wait_for_departure(self._task, self._container_id)
         self._attacher.forget(self._task)

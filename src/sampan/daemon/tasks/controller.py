@@ -72,7 +72,10 @@ class TaskEngine(Struct, frozen=True, kw_only=True):
 
 
 def get_task_id(container: Container) -> str:
-    """Return the id of the container's task, or ""; labels of its image don't count."""
+    """Return the ID of the container's task; "" unless it has the labeled task name.
+
+    Labels of its image don't count.
+    """
     labels = container.control_labels
     is_task = labels.get(f"{LABEL_PREFIX}.task.name") == container.name
     return labels.get(f"{LABEL_PREFIX}.task.id", "") if is_task else ""
@@ -276,7 +279,10 @@ class ContainerController(Collaborator):
     # --- new secrets and configs ------------------------------------------------------------------
 
     async def update_files(self) -> None:
-        """Update the running container's stale secrets and configs, and send their signals."""
+        """Update the container's stale secrets and configs, and send their signals.
+
+        Does nothing unless the container runs. A started update completes even if cancelled.
+        """
         async with self._renew_lock:
             container = self._find_container()
             if container is not None and container.state.running:
@@ -286,6 +292,7 @@ class ContainerController(Collaborator):
         """Replace a running container's stale secret and config files, and signal it.
 
         Signals are saved before the files are replaced, so a retry after a crash still sends them.
+        Each signal is sent once, and a replacement is logged.
         """
         payloads = self._render_payloads()
         pid = container.state.pid

@@ -59,7 +59,7 @@ class EngineExecutor(Collaborator):
         return ContainerController(self.engine, task, lambda: self.node, dependencies)
 
     async def remove_orphans(self, keep: frozenset[str]) -> None:
-        """Remove what is left of the tasks whose ids aren't in `keep`."""
+        """Remove the containers, anonymous volumes and files of the tasks that aren't in `keep`."""
         await sweep_tasks(self.engine, keep)
 
     async def stream_logs(

@@ -20,7 +20,10 @@ from sampan.swarm.agent.container_spec import MountedFile
 
 
 def list_stale(pid: int, payloads: Sequence[Payload]) -> list[int]:
-    """Return the indexes of the payloads whose content differs in the container of `pid`."""
+    """Return the indexes of the payloads whose file differs in the container of `pid`.
+
+    A file that can't be opened counts as different. Blocks.
+    """
     roots: list[int] = []
     try:
         # Not /proc/PID/root: the process may have called chroot.
@@ -37,7 +40,7 @@ def list_stale(pid: int, payloads: Sequence[Payload]) -> list[int]:
 
 
 def _has_content(root: int, payload: Payload) -> bool:
-    """Return whether the target file under the directory descriptor `root` is up to date."""
+    """Return whether the target file under the descriptor `root` opens and is up to date."""
     try:
         descriptor = open_regular_beneath(root, payload.target)
     except OSError:

@@ -88,7 +88,8 @@ class SharedImages(Collaborator):
     async def fetch(self, task: Task, reference: Reference) -> bool:
         """Pull the task's image from other nodes; return whether that worked.
 
-        Waits up to PEER_PULL_TIMEOUT_S for a node that is still pulling the image.
+        Waits up to PEER_PULL_TIMEOUT_S for a node that is still pulling the image. A SampanError is
+        only logged. Returns False outside a swarm, or if no node has the image.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + PEER_PULL_TIMEOUT_S
@@ -234,7 +235,10 @@ class SharedImages(Collaborator):
         return permission
 
     def _list_published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
-        """Return the root descriptor and digests. Raises NotFound for an unpublished image."""
+        """Return an image's root manifest descriptor, and the digests of all its parts.
+
+        Raises NotFound if the image has no root manifest: it was never pulled or pushed.
+        """
         root = self.images.resolve_named(image).top
         descriptor = self.images.root_manifests.find_descriptor(root) if root is not None else None
         if root is None or descriptor is None:

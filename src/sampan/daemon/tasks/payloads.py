@@ -151,7 +151,10 @@ class PayloadFiles:
         self._ids = ids
 
     def write(self, task_id: str, payloads: Sequence[Payload]) -> list[MountedFile]:
-        """Write the task's files, replacing earlier ones; mount the tmpfs first if necessary."""
+        """Write the task's files, replacing earlier ones, and return their mounts in order.
+
+        Mounts the tmpfs first if necessary. Does nothing without payloads.
+        """
         if not payloads:
             return []
         self._ensure_mounted()
@@ -170,7 +173,7 @@ class PayloadFiles:
         (self._root / task_id / SIGNALS_FILE).write_text("\n".join(signals))
 
     def load_signals(self, task_id: str) -> list[str]:
-        """Return the names of the signals still due to a task after its files changed."""
+        """Return the names of the signals that `save_signals` recorded for a task; [] if none."""
         try:
             return (self._root / task_id / SIGNALS_FILE).read_text().split()
         except FileNotFoundError:

@@ -4,7 +4,7 @@
     manager   dispatcher with its routes; logs of tasks for the API (`logs`); the recorder's view
     leader    liveness of nodes, and orchestration (swarm/components)
 
-`duties` is what the node starts and stops with its role; see swarm/node/role_factories.py.
+`factories` builds what the node starts and stops with its role; see swarm/node/role_factories.py.
 """
 
 import logging
@@ -136,7 +136,7 @@ class SwarmRoles:
                     except SampanError as error:
                         log.warning(fields("overlay.not_left", id=container.id, why=error.message))
 
-    # --- the duties -------------------------------------------------------------------------------
+    # --- role factories ---------------------------------------------------------------------------
 
     def _make_manager(self, context: ManagerContext) -> ManagerServices:
         """Build a manager's dispatcher, log broker, peer routes and event publisher."""
@@ -262,7 +262,7 @@ def _list_alert_peers(context: ManagerContext) -> list[QueryManager]:
 
 
 async def _publish_events(store: Store, events: EventLog) -> None:
-    """Publish the store's changes to this manager's clients (`docker events`, scope swarm)."""
+    """Publish the store's changes as events with scope `swarm`, until cancelled."""
     with store.watch() as commits:
         async for commit in commits:
             for client_event in filter(None, map(make_client_event, commit.events)):

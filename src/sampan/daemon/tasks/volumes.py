@@ -5,8 +5,9 @@ changes once the source has no writer, and claims the volume. The source serves 
 manager's authorization. `send` gives another node an independent copy. `run` removes content that
 has moved away.
 
-Each pass is atomic (volumes/copies.py). The claim at a manager is the commit point: from then on,
-the local copy is the volume, and this start or the next start installs it.
+Each pass is atomic (volumes/copies.py), and identified by a random ID, its `mark`. The claim at a
+manager is the commit point: from then on, the local copy is the volume, and this start or the next
+start installs it.
 """
 
 import asyncio
@@ -57,8 +58,10 @@ FULL = b"0"
 
 
 class VolumeContentRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A request for a volume's content. `base` marks the copy that the caller has already; with
-    `last`, no running container may write to the volume.
+    """A request for a volume's content.
+
+    `mark` is the ID of the new copy, and `base` the ID of the copy that the caller has already.
+    `last` is the final pass: no running container may write to the volume.
     """
 
     volume: str
@@ -97,7 +100,8 @@ class MovingVolumes(Collaborator):
     async def fetch(self, task: Task) -> None:
         """Copy the task's volumes here while its predecessor still runs; report each copy.
 
-        Raises DependencyNotReady, VolumeNameConflict or OSError.
+        Skips volumes that need no transfer. Raises DependencyNotReady, VolumeNameConflict or
+        OSError.
         """
         for name in map_moving_volumes(task):
             with self._lock(name) as managers:
@@ -174,9 +178,10 @@ class MovingVolumes(Collaborator):
     async def _receive(
         self, managers: ManagerCaller, location: VolumeFetchSource, request: VolumeContentRequest
     ) -> str:
-        """Receive a copy and return its mark, or "" if the source has no such volume.
+        """Receive a copy, incrementally if possible, and return its new mark (ID).
 
-        Raises DependencyNotReady if the source is unreachable or busy.
+        Returns "" if the source has no such volume. Raises DependencyNotReady if the source is
+        unreachable or busy.
         """
         name = request.volume
         mark = secrets.token_hex(16)
@@ -344,7 +349,10 @@ class MovingVolumes(Collaborator):
                 await self.clean_up()
 
     async def clean_up(self) -> None:
-        """Remove or rename the volumes whose content has moved to another node; log failures."""
+        """Remove or rename the volumes whose content has moved to another node.
+
+        A volume that is in use or fails is logged and skipped. An error from the manager is raised.
+        """
         names = await self.workers.run(self.copies.list_names)
         if not names or self.managers is None:
             return

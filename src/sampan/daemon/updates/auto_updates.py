@@ -71,6 +71,7 @@ class UpdateWiring:
         await self._serve_hook()
 
     def reconfigure(self, config: DaemonConfig) -> None:
+        """Store the configuration; the updater reads it at its next check."""
         self._config = config
 
     async def _list_failing(self) -> list[ProblemFinding]:
@@ -131,7 +132,10 @@ class UpdateWiring:
             self._reconnector.wake()
 
     def _register_container(self, container: Container) -> None:
-        """Track the container's tag, and load the updater and reconnector if it needs them."""
+        """Track the container's tag, and pass it to the updater if it has a stored request.
+
+        Creates and wakes the reconnector for the first container that shares a namespace.
+        """
         self._containers.kept_tags.track_container(container)
         if container.request is not None:
             self._ensure_updater().handle_created(container)

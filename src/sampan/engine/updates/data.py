@@ -39,7 +39,7 @@ class UpdateData(ContainerOperation, kw_only=True):
         return LocationSnapshots(self.store, source)
 
     def list_dependencies(self, containers: Sequence[Container]) -> list[Container]:
-        """Return the containers that these depend on, directly or not."""
+        """Return the containers' transitive dependencies, nearest first, without the containers."""
         dependencies = map_dependencies(self.registry.list_all(), self.registry.find)
         reached = [container.id for container in containers]
         for identifier in reached:
@@ -47,9 +47,9 @@ class UpdateData(ContainerOperation, kw_only=True):
         return list(map(self.registry.get, reached[len(containers) :]))
 
     async def has_changed(self, container: Container, span_s: float) -> bool:
-        """Return whether a container's or its dependencies' data changed within this time.
+        """Return whether a container's or its dependencies' data changed in the last `span_s`.
 
-        A check that fails or takes longer than `span_s` counts as unchanged.
+        A location whose check fails or takes longer than `span_s` counts as unchanged.
         """
         since_ns = gotime.now_ns() - int(span_s * NANOS)
         members = [container, *self.list_dependencies([container])]
@@ -77,7 +77,8 @@ class UpdateData(ContainerOperation, kw_only=True):
     ) -> dict[DataLocation, str]:
         """Map a container's writable data to the reason why it gets no snapshot, or to "".
 
-        `own_ids` are the IDs of the update's two containers.
+        `setting` is the `snapshot` policy: "false" excludes everything, and "auto" applies the
+        limits. Data that a container outside `own_ids` (the update's two) may write is excluded.
         """
         sources = await self.claims.users.list_writable_sources([container])
         if setting == "false":
@@ -144,8 +145,8 @@ class UpdateData(ContainerOperation, kw_only=True):
     async def snapshot_all(self, containers: Sequence[Container], name: str) -> None:
         """Take consistent snapshots of the containers' and their dependencies' data.
 
-        Writers are paused for the final pass. Data that is ineligible for a snapshot is skipped.
-        Raises Conflict if disk space is short or a copy fails.
+        Writers are paused for the final pass. Data that is ineligible, or already has a snapshot
+        with this name, is skipped. Raises Conflict if disk space is short or a copy fails.
         """
         members = [*containers, *self.list_dependencies(containers)]
         sources = []

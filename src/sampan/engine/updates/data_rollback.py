@@ -61,9 +61,10 @@ class DataRollback(ContainerOperation, kw_only=True):
     ) -> DataRollbackResult:
         """Stop the users of the data, restore them, and start those that aren't to be replaced.
 
-        Raises NotFound for missing snapshots and Conflict for other users, before any change.
-        With `is_retry` (after a crash), data that is already reverted is not an error. A dry run
-        only returns the result.
+        Raises NotFound for missing snapshots, and Conflict for other users or a running update,
+        before any change. Cancelling the caller does not interrupt the restore. With `is_retry`
+        (after a crash), data that is already reverted is not an error. A dry run only returns the
+        result.
         """
         targets = list(map(self.registry.get, request.Changes))
         self.check_no_update(project)
@@ -169,7 +170,10 @@ class DataRollback(ContainerOperation, kw_only=True):
         return names
 
     def check_no_update(self, project: str) -> None:
-        """Raise Conflict during an update, which would install its own version afterwards."""
+        """Raise Conflict if a container of the project is being updated, unless it only drains.
+
+        The update would install its own version after the rollback.
+        """
         for identifier in self.claims.users.list_updating():
             container = self.registry.find(identifier)
             is_draining = self.replacer.histories.is_replaced(identifier)
@@ -197,7 +201,7 @@ class DataRollback(ContainerOperation, kw_only=True):
             number = request.Changes[container.id]
             attempts[container.id] = await self.replacer.histories.list_attempts(project, number)
             change = attempts[container.id][-1]
-            # Would lose later writes.
+            # A second restore would lose later writes.
             if not request.Replaced and _is_already_reverted(container, change):
                 raise _AlreadyReverted(f"the data of {container.service} was already reverted")
             if container.id not in request.Replaced:
@@ -244,9 +248,11 @@ class DataRollback(ContainerOperation, kw_only=True):
         *,
         is_replaced: bool,
     ) -> SnapshotSelection:
-        """Return the snapshots for a container's and its dependencies' locations. Raises NotFound.
+        """Return the snapshots for a container's and its dependencies' locations.
 
-        `named_snapshots` maps locations to the snapshots that a failed update has printed.
+        `named_snapshots` maps locations to the snapshots that a failed update has printed. If it is
+        empty, an earlier manual snapshot is the fallback, and NotFound is raised for a named volume
+        without a snapshot: a replaced container's, or a dependency's if no dependency has one.
         """
         own_locations = await self.claims.users.list_writable_sources([container])
         needed_locations = await self.claims.users.list_writable_sources(
@@ -356,7 +362,7 @@ class DataRollback(ContainerOperation, kw_only=True):
             restarts.pop_all()
         retained = [user for user in reversed(users) if user.id not in request.Replaced]
         replicas = ProjectReplicas(project, self.registry.list())
-        # Not migrations.
+        # Migrations must not run again.
         long_running = [user for user in retained if not replicas.is_awaited(user)]
         failures = await self._start_all(long_running, target_ids=request.Changes)
         targets = [user for user in users if user.id in request.Changes]
@@ -369,7 +375,7 @@ class DataRollback(ContainerOperation, kw_only=True):
     async def _record_stopping(
         self, project: str, users: Sequence[Container], request: DataRollbackRequest
     ) -> None:
-        """Record the containers to restart later, so that a crash is reported as a problem."""
+        """Record the running users, except migrations, so that a crash is reported as a problem."""
         replicas = ProjectReplicas(project, self.registry.list())
         names = [
             user.name
@@ -430,7 +436,10 @@ class DataRollback(ContainerOperation, kw_only=True):
 
 
 def _is_already_reverted(container: Container, change: ProjectChange) -> bool:
-    """Return whether the snapshots that a failed update named have been restored."""
+    """Return whether the snapshots that the container's failed update named have been restored.
+
+    A failure that is still an open problem doesn't count.
+    """
     failures = [failure for failure in change.Failed if is_failure_of(failure, container)]
     return change.DataReturned and any(
         can_revert(failure.Data) and not failure.IsProblem for failure in failures
@@ -438,7 +447,7 @@ def _is_already_reverted(container: Container, change: ProjectChange) -> bool:
 
 
 def _map_named_snapshots(container: Container, change: ProjectChange) -> dict[str, str]:
-    """Return by location the snapshots that a container's failed update has named."""
+    """Return, by changed location, the snapshots that a container's revertible failures named."""
     snapshot_names: dict[str, str] = {}
     for failure in change.Failed:
         if is_failure_of(failure, container) and can_revert(failure.Data):

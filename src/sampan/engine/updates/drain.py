@@ -131,7 +131,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         }
 
     def _record_segment(self, segment: TcpSegment) -> None:
-        """Record the time of a new connection or HTTP request; store no payload."""
+        """Record the time of an HTTP request; for a new connection, delay the signal by IDLE_S."""
         if segment.is_syn and segment.destination_port in self._ports:
             self._new_connections_until = max(
                 self._new_connections_until, time.monotonic() + IDLE_S

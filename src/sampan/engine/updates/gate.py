@@ -92,7 +92,7 @@ class UpdateGate(ContainerFeature, kw_only=True):
                     self._unvisited.add(container.id)
 
     async def close(self, container: Container, peers: Sequence[Container] = ()) -> None:
-        """Hold new connections to a container with its own network. A failure is only logged."""
+        """Block new connections to a container with its own network. A failure is only logged."""
         if not has_own_network(container):
             return
         ruleset = _render_ruleset(container, peers)
@@ -102,7 +102,10 @@ class UpdateGate(ContainerFeature, kw_only=True):
             log.warning(fields("update.gate_not_closed", id=container.id, why=error))
 
     async def open(self, container: Container) -> None:
-        """Admit all connections to a container. Idempotent. Raises OSError."""
+        """Admit all connections to a container. Idempotent.
+
+        Does nothing if the container has exited or has no network of its own. Raises OSError.
+        """
         if container.state.pid and has_own_network(container):
             with suppress(FileNotFoundError):  # it has just exited
                 await self.workers.run(_remove_gate, self.find_sandbox(container.id))
@@ -145,6 +148,7 @@ def _is_peer(other: Container, container: Container) -> bool:
 
 
 def _render_ruleset(container: Container, peers: Sequence[Container]) -> str:
+    """Return the gate's nftables script, which admits `peers` and counts published UDP ports."""
     requests = list(list_port_requests(container.config, container.host))
     udp_ports = {request.container_port for request in requests if request.proto == "udp"}
     tcp_ports = {request.container_port for request in requests if request.proto == "tcp"}

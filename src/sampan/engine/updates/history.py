@@ -166,7 +166,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         return max((change.ToldBinds for change in changes), key=len, default=[])
 
     async def describe_changes(self, project: str, *, failed: bool) -> list[ProjectChange]:
-        """List the changes, with each container's differences from the one that replaced it."""
+        """Return `list_changes` with `IsRetry` and each replaced container's `Differences` set."""
 
         def make_version_key(version: ReplacedContainer) -> str:
             return "" if project.startswith("/") else version.Name  # standalone: may be renamed
@@ -222,7 +222,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         return attempts
 
     def make_snapshot_prefix(self, old: Container) -> str:
-        """Return the snapshot name prefix of the change that replaces a container."""
+        """Return the snapshot name prefix of the change that replaces `old`, or of a new change."""
         changes = self._changes.get(old.history_key, ())
         return (find_replacing_change(changes, old.id) or begin_change(changes, "")).Snapshot
 
@@ -267,7 +267,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
                 self._changes[project] = changes
 
     async def close_interrupted(self, project: str) -> None:
-        """Mark a released client's deploy as cancelled, if it stopped after its migration."""
+        """Cancel a released client's deploy that stopped after its migration; fail what is left."""
         replicas = ProjectReplicas(project, self.registry.list())
 
         def close(change: ProjectChange) -> ProjectChange:
@@ -306,7 +306,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         *,
         joining: str = "",
     ) -> None:
-        """Record containers that are about to be replaced, if any. Raises NoSuchContainer.
+        """Drop stale records, and record containers about to be replaced. Raises NoSuchContainer.
 
         With `joining`, they are added to the change that has recorded that container. Then save the
         data of the containers in `snapshot`, and of their dependencies.
@@ -379,7 +379,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         return replace(change, Replaced=replaced, ToldBinds=sorted(reported_binds))
 
     async def record_failure(self, old: Container, new: Container, failure: FailedUpdate) -> None:
-        """Record an update that was undone; keep it in memory if it can't be stored."""
+        """Add an undone update to its change, or a new one; in memory only if the write fails."""
         differences = describe_differences(await self.describe(old), await self.describe(new))
         async with self._write_lock:
             changes = list(self._changes.get(old.history_key, ()))
@@ -401,7 +401,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
                 self._changes[old.history_key] = changes
 
     async def record_error(self, project: str, error: str) -> None:
-        """Record why a released client's last change ended before it replaced all containers."""
+        """Fail the unreplaced services of a released client's last change, unless it has failed."""
         async with self._write_lock:
             changes = list(self._changes.get(project, ()))
             client_changes = [
@@ -445,7 +445,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
     async def find_left_stopped(
         self, project: str, containers: Sequence[Container]
     ) -> tuple[list[Container], int]:
-        """Return the containers that a data rollback left stopped, and when it stopped them.
+        """Return the containers that a data rollback left stopped, and when (in ns; 0 if never).
 
         Removes from the history the containers that have run since or were never stopped.
         """

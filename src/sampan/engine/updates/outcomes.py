@@ -13,7 +13,10 @@ from sampan.wire.recorder.commands import join_command
 
 
 def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
-    """Describe the data of a container whose update has failed; "" if there are no outcomes."""
+    """Describe the data after a failed update; return "" if there are no outcomes.
+
+    Each of the service's locations gets a clause, and all dependencies share a last one.
+    """
     clauses = [
         describe_outcome(outcome)
         for outcome in outcomes

@@ -88,7 +88,11 @@ def explain_stop_first(
     *,
     has_shared_data: bool,
 ) -> str:
-    """Return why the two containers can't run side by side; "" if they can."""
+    """Return the first reason why the two containers can't run side by side; "" if they can.
+
+    Reasons: the policy, an old container that isn't running, shared data, a host, shared or
+    non-bridge network, a fixed address, a port that moves to another address, an exclusive device.
+    """
     modes = {old.host.NetworkMode, new.host.NetworkMode}
     drivers = {
         membership.endpoint.driver for membership in old.networks.values() if membership.endpoint

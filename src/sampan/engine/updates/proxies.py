@@ -35,7 +35,7 @@ class DomainConnections:
         self._gateways = {endpoint.gateway for endpoint in endpoints if endpoint}
 
     def is_single_use(self, connection: TcpConnection) -> bool:
-        """Return whether the connection carries exactly one plain HTTP request."""
+        """Return whether the connection is from the host to an HTTP route without keep-alive."""
         ports = self._http_ports - self._pooled_ports
         return connection.local_port in ports and self._is_from_host(connection)
 

@@ -61,7 +61,7 @@ class UpdateCancelled(Conflict):
 
 
 def check_not_cancelled(new_id: ContainerId, registry: ContainerRegistry) -> None:
-    """Raise UpdateCancelled if a user has stopped, started, removed or renamed the service."""
+    """Raise UpdateCancelled if a user stopped, started, removed or renamed either container."""
     new = registry.find(new_id)
     succession = new.succession if new else None
     old = registry.find(succession.other) if succession else None
@@ -106,7 +106,7 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         return find_network_owner(container, self.registry.find) or container
 
     async def probe_old(self, old: Container, new: Container) -> frozenset[str]:
-        """Return the sites that the old container answers, and that the new one must answer too."""
+        """Return the sites that `old` answers and `new` must answer too; none if `old` isn't up."""
         if old.state.status != "running":
             return frozenset()
         owner = self._get_network_owner(old)
@@ -189,7 +189,10 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
     async def _check(
         self, container: Container, successor: Container | None, *, with_probes: bool
     ) -> Readiness:
-        """Check a container once. Raises Conflict if it has exited and won't be restarted."""
+        """Check a container once; a restarting one is FAILING.
+
+        Raises Conflict if it has exited and won't be restarted, or has exited during an update.
+        """
         if not container.state.pid:
             exited = f"exited with status {container.state.exit_code}"
             if container.succession or not container.state.restarting:
@@ -218,7 +221,8 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
     async def _is_making_progress(self, container: Container) -> bool:
         """Return whether a starting container seems to be working, for example on a migration.
 
-        A retry loop logs forever, so log output counts only while waiting causes no downtime.
+        A retry loop logs forever, so log output counts only while waiting causes no downtime. Data
+        written in the last 30 s always counts, unless the container has restarted in that time.
         """
         since_ns = gotime.now_ns() - int(PROGRESS_WINDOW_S * NANOS)
         if container.restart_count and container.state.started_ns > since_ns:  # a crash loop

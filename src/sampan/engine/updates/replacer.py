@@ -285,7 +285,7 @@ class Replacer(ContainerOperation, kw_only=True):
     async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
         """Start the successor; if needed, stop the old container and save its data first.
 
-        Records in the successor which ports and sites the old container served.
+        Reports "started", and records in the successor the old container's ports and sites.
         """
         listening_ports = await self.workers.run(list_listening_ports, old.state.pid)
         shared_ports = await self._list_pid_sharer_ports(old, listening_ports)
@@ -378,7 +378,7 @@ class Replacer(ContainerOperation, kw_only=True):
             await options.listener("killed", old, "")
 
     async def _drain(self, old: Container, options: ReplaceOptions) -> None:
-        """Stop a retired container when its connections allow it (drain.py).
+        """Signal and stop a retired container when its connections allow it (drain.py).
 
         Only waits if they can't be watched, are all closed, or outlast the drain time.
         """
@@ -433,6 +433,7 @@ class Replacer(ContainerOperation, kw_only=True):
         await self.undoer.changed_data.expire_snapshots()
 
     def _list_link_parents(self, target: Container) -> list[Container]:
+        """Return the containers that have a legacy `--link` to `target`."""
         return [
             parent
             for parent in self.registry.list_with_links()

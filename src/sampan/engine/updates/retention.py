@@ -15,7 +15,10 @@ IMAGE_RETENTION_S = 30 * 86400  # except for those that the next rollback needs
 
 
 def list_last_snapshots(histories: ProjectHistories) -> set[str]:
-    """Return the snapshots of each history's last change, and of its attempts, for a week."""
+    """Return the snapshot names of each history's last change and its earlier attempts.
+
+    Changes older than a week are left out.
+    """
     since_s = (gotime.now_ns() - RETENTION_NS) // NANOS
     names = set()
     for key in histories.list_keys():

@@ -133,7 +133,8 @@ class DataReverter(ContainerOperation, kw_only=True):
     async def _revert_if_safe(self, new: Container, location: DataLocation) -> DataOutcome | None:
         """Revert one volume or bind mount if that is safe; return None if it is unchanged.
 
-        A failed revert is reported in the outcome.
+        An unsafe or failed revert yields CHANGED with the reason. The replaced content is retained
+        as a snapshot. Without a snapshot to revert to, the data is only classified.
         """
         snapshots = self.data.get_snapshots(location)
         name = new.replacement_state.snapshot  # "" in the records of the first releases
@@ -179,7 +180,10 @@ class DataReverter(ContainerOperation, kw_only=True):
         )
 
     async def _find_unsafe_reason(self, new: Container, location: DataLocation) -> str:
-        """Return why the data may contain writes by others, or "" if it can't."""
+        """Return why a revert could lose writes by others, or "" if it is safe.
+
+        Reasons: untracked or other writers, a bind mount without `snapshot: true`, an open file.
+        """
         current = self.registry.find(new.id)  # the current record tracks the other writers
         writers = current.replacement_state.other_writers if current else None
         if writers is None:
@@ -195,7 +199,10 @@ class DataReverter(ContainerOperation, kw_only=True):
         return f"{holder} has a file open there" if holder else ""
 
     async def _evaluate_unsaved(self, new: Container, location: DataLocation) -> DataOutcome | None:
-        """Return the outcome for a location without a snapshot; None if known to be unchanged."""
+        """Return the outcome for a location without a snapshot; None if known to be unchanged.
+
+        The result is UNKNOWN, or CHANGED if a stop-first update has a change-wide snapshot.
+        """
         if not new.state.started_ns:
             return None
         since_ns = min(new.created_ns, new.state.started_ns)

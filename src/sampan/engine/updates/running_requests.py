@@ -44,7 +44,11 @@ _WEBSOCKET_FIRST_BYTES = frozenset(b"\x81\x82\x89\x8a\xc1\xc2")
 
 
 def may_carry_request(connection: TcpConnection, *, is_proxied: bool) -> bool:
-    """Return whether a connection's counters fit an HTTP request in progress. Pure."""
+    """Return whether a connection's counters fit an HTTP request in progress.
+
+    It must have received a whole request line and been active in the last 2 s. A proxied connection
+    that awaits a response counts if at most "100 Continue" was sent.
+    """
     if connection.received_bytes < _MIN_REQUEST_BYTES:
         return False
     if is_proxied and connection.is_answer_due:

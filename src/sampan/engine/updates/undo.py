@@ -72,7 +72,10 @@ class DataReport(Struct, frozen=True):
         return self.text
 
     def format_paragraph(self) -> str:
-        """Return the "Data:" paragraph of an error message, or ""."""
+        """Return the "Data:" paragraph of an error message, or "" without `text`.
+
+        It starts with a newline, and ends with the revert command or a hint about backups, if any.
+        """
         if not self.text:
             return ""
         text = self.alert_text
@@ -140,7 +143,7 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         return lines
 
     async def diagnose(self, container: Container) -> Diagnosis | None:
-        """Return why a container has failed or has not become ready, if that is known."""
+        """Return why a container has failed or has not become ready; None if that is unknown."""
         container = self.registry.find(container.id) or container
         symptom = find_symptom(container.state, SymptomKind.NOT_READY)
         return await self.live.diagnose(container, symptom) if symptom else None
@@ -272,7 +275,10 @@ class UpdateUndo(ContainerOperation, kw_only=True):
 
 
 def _is_problem(new: Container, outcomes: Sequence[DataOutcome]) -> bool:
-    """Return whether changed data needs a decision; `share-volumes` or no snapshots opts out."""
+    """Return whether unreverted data needs the user's decision.
+
+    Always False with the policy `share-volumes: true` or `snapshot: false`.
+    """
     policy = read_policy(new.control_labels)
     has_decided = policy.share_volumes or policy.snapshot == "false"
     return bool(list_unresolved(outcomes)) and not has_decided

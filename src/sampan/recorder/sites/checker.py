@@ -85,7 +85,7 @@ class SiteChecker(Collaborator, kw_only=True):
         self._recent.add(requests, time.monotonic(), self.settings.calm_s)
         if verdict := verdicts.evaluate_containers(members):
             self._last_probe_s = -math.inf
-            # Caddy keeps renewing.
+            # Caddy renews the certificate even without containers, so keep reading it.
             if time.monotonic() - self._last_proxy_probe_s > self.settings.calm_s:
                 await self._probe_proxy(route, None)
             return verdict
@@ -99,7 +99,11 @@ class SiteChecker(Collaborator, kw_only=True):
     async def _compare_replicas(
         self, route: CheckedRoute, serving: Sequence[Container], *, is_suspect: bool
     ) -> str:
-        """Return a message if a replica fails while another responds; "" if not, or if not due."""
+        """Return a message if a replica fails while another responds; "" if not, or if not due.
+
+        Needs two comparable replicas. Probes the check path, and the front page if `is_suspect` or
+        there is no check path. Records the time of the comparison.
+        """
         is_due = is_suspect or time.monotonic() - self._last_comparison_s >= self._probe_interval_s
         if len(serving) < 2 or not is_due:
             return ""
@@ -159,7 +163,11 @@ class SiteChecker(Collaborator, kw_only=True):
         return min(RESPONSE_TIMEOUT_S, max(_CONNECT_TIMEOUT_S, self.settings.poll_interval_s))
 
     async def _passes_direct_probe(self, route: CheckedRoute, container: Container) -> bool:
-        """Once the handshake budget is spent, probe a known site directly; True if healthy."""
+        """Probe the container directly instead of through Caddy; return whether it is healthy.
+
+        Returns False without probing unless the site has a check path or was healthy, Caddy was
+        probed recently, and the handshake budget, which this consumes, is exhausted.
+        """
         is_known = self.was_healthy or route.check
         is_recent = time.monotonic() - self._last_proxy_probe_s < self.settings.calm_s
         if not (is_known and is_recent) or self.handshakes.try_consume():
@@ -221,7 +229,7 @@ class SiteChecker(Collaborator, kw_only=True):
         """
         is_routed = path.startswith(route.front_page)
         await self._probe_proxy(route, path if is_routed else None)
-        # As by a snippet's `abort`.
+        # For example by the `abort` directive of a Caddy snippet.
         is_aborted = not (self.proxy_response.status or self.proxy_response.is_late)
         if (
             is_routed

@@ -33,7 +33,11 @@ async def find_failing_replica(
     *,
     is_check: bool,
 ) -> str:
-    """Probe each replica at `path`. Return a message if some but not all fail, or else ""."""
+    """Probe each replica at `path`.
+
+    Return a message if some but not all fail, or else "". With `is_check`, a response must pass as
+    a health check, and not only as a front page.
+    """
     responses = await asyncio.gather(
         *(
             probe_container(container, route, path, timeout_s, workers)

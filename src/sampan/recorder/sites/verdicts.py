@@ -20,6 +20,7 @@ _EXPIRY_WARNING = timedelta(days=7)
 
 
 class SiteState(Enum):
+    # Healthy.
     WELL = auto()
     FAILING = auto()
     STOPPED = auto()  # by its owner
@@ -161,7 +162,7 @@ class Outage(Struct):
                 self.well_since_s = now_s
 
     def has_lasted(self, span_s: float, now_s: float) -> bool:
-        """Return whether the site fails, and has mostly done so for the span."""
+        """Return whether the site fails now, `balance` exceeds 1, and the span has passed."""
         return self.is_failing and self.balance > 1 and now_s - self.since_s >= span_s
 
     def is_over(self, span_s: float, now_s: float) -> bool:

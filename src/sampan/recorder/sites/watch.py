@@ -66,7 +66,7 @@ class SiteWatch(ContainerOperation, kw_only=True):
     settings: RecorderSettings
     store: RecorderStore
     problems: Mapping[str, Problem]
-    marks: dict[str, str]  # a copy of the stored marks
+    marks: dict[str, str]  # a copy of the store's key-value table
     log: RequestLog
     _sites: dict[str, _Site] = field(default_factory=dict)  # by subject
     _handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)
@@ -153,7 +153,10 @@ class SiteWatch(ContainerOperation, kw_only=True):
         return requests
 
     async def _check_site(self, site: _Site) -> None:
-        """Check a site with its accumulated requests, reset them, and update its outage."""
+        """Check a site with its accumulated requests, reset them, and update its outage.
+
+        A failure is ignored if the containers have meanwhile begun to update or start.
+        """
         start_s = time.monotonic()
         requests = site.visits
         site.visits = RequestTally()
@@ -278,7 +281,11 @@ class SiteWatch(ContainerOperation, kw_only=True):
                 yield ProblemFinding(subject, summary, detail, _DOMAINS_COMMAND)
 
     def _find_unresponsive_proxy(self) -> Iterator[ProblemFinding]:
-        """Yield the problem of a Caddy that hangs. The domains watch reports a stopped Caddy."""
+        """Yield a finding once connections to Caddy have timed out for `failure_threshold_s`.
+
+        Tracks when that began; an open problem persists until Caddy accepts a connection. The
+        domains watch reports a stopped Caddy.
+        """
         now_s = time.monotonic()
         checkers = [site.judge for site in self._sites.values() if list_serving(site.members)]
         connected_s = max((checker.connected_s for checker in checkers), default=now_s)
@@ -322,7 +329,7 @@ def _rank(container: Container) -> tuple[bool, int]:
 
 
 def _make_healthy_mark(route: CheckedRoute, members: list[Container]) -> str:
-    """Return the key of the mark which says that this service's front page has answered."""
+    """Return the store key that records that this service's front page has responded."""
     return f"well {route.site} {find_subject(members[0])}"
 
 

@@ -55,14 +55,17 @@ def _report_if_failed(events: EventLog, new: Service, old: Service) -> None:
 
 
 def _has_update_failed(service: Service) -> bool:
-    """Return whether failures stopped an update. A requested rollback keeps the other spec."""
+    """Return whether the update is paused, or is being rolled back automatically.
+
+    A requested rollback differs in that it keeps `previous_spec`.
+    """
     if service.update_state == "rollback_started":
         return service.previous_spec is None
     return service.update_state in {"paused", "rollback_paused"}
 
 
 def _read_alerts_label(service: Service) -> str:
-    """Return the label that silences a service, its own or else its containers'."""
+    """Return the service's `alerts` label, or else its containers', or else ""."""
     container = service.spec.TaskTemplate.ContainerSpec
     labels = read_labels(container.Labels if container else None) | read_labels(service.spec.Labels)
     return labels.get(ALERTS, "")
@@ -205,7 +208,10 @@ def _find_crash_loop(recent: Sequence[Task], tables: Tables) -> RecordedFact | N
 
 
 def _check_job(service: Service, tasks: Sequence[Task], tables: Tables, now_ns: int) -> SwarmHealth:
-    """Report the newest run that has failed or succeeded, and tasks that can't be scheduled."""
+    """Report the newest run that has failed or succeeded, and tasks that can't be scheduled.
+
+    A failed task doesn't count if its slot has completed. An outage hides a success.
+    """
     outage = None
     if pending := list(filter(is_unschedulable, tasks)):
         outage = _make_outage(service, _explain_errors(pending, tables), now_ns)

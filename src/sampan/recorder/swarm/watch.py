@@ -60,7 +60,7 @@ class SwarmWatch:
         self._seen_failures: dict[str, float] = {}  # the time of each subject's last failure
 
     def poll(self) -> None:
-        """Read the swarm's state, which the other methods use."""
+        """Cache the swarm's health (empty on a non-manager), and track when each outage began."""
         view = self.find_view()
         self._health = view.check_health() if view else {}
         self._outage_since_s = {

@@ -77,7 +77,7 @@ class RecordServices(Collaborator, kw_only=True):
         return ContentInfoResponse(BlobInfo(request.digest, path.stat().st_size))
 
     async def _read_blob(self, stream: GrpcStream) -> None:
-        """Stream the requested range of a blob to the client."""
+        """Stream the requested range of a blob in 1 MiB messages. Raises NotFound."""
         request = await read_request(stream, ReadContentRequest)
         path = await self.workers.run(self._find_blob, request.digest)
         chunks = _read_chunks(path, request.offset, request.size)

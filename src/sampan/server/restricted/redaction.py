@@ -51,7 +51,7 @@ def redact_event(event: EngineEvent) -> EngineEvent:
 
 
 def redact_error(error: SampanError) -> SampanError:
-    """Return a failed start's error with the same status, and without its text."""
+    """Return a new error with the same HTTP status and a fixed, generic message."""
     kind = next((kind for kind in type(error).__mro__ if kind in STATUS_BY_ERROR), Internal)
     return kind("the request failed; only the full socket shows why")
 

@@ -106,7 +106,7 @@ def _read_attach_options(call: EngineCall) -> AttachOptions:
 
 
 def parse_tail(text: str) -> int | None:
-    """Parse the number of last lines to show. Anything but a number means all, as in dockerd."""
+    """Parse the number of last lines; return None (all) for anything but digits, as in dockerd."""
     return int(text) if text.isdecimal() else None
 
 

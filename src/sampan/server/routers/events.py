@@ -101,7 +101,9 @@ class EventsRouter:
     ) -> AsyncGenerator[list[EngineEvent], None]:
         """Yield events in batches: first from the history, then live ones up to `until_ns`.
 
-        Without `since_ns` and `until_ns`, no history is replayed.
+        Without `since_ns` and `until_ns`, no history is replayed. Events that are no longer in
+        memory come from the recorder, once it is loaded. A batch may be empty. Ends when the event
+        log closes.
         """
         # No await between subscribing and reading the history, so there is no gap or duplicate.
         with self._events.subscribe() as live:

@@ -137,7 +137,7 @@ class ImagesRouter(Collaborator, kw_only=True):
 
 
 def _read_filters(call: EngineCall) -> Filters:
-    """Return the list's filters, including the name pattern that old clients give as `filter`."""
+    """Return the list's filters; old clients' parameter `filter` replaces `reference`."""
     filters = call.filters()
     pattern = call.text("filter")
     return Filters({**filters.values, "reference": (pattern,)}) if pattern else filters

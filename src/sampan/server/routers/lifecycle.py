@@ -90,12 +90,14 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.empty()
 
     async def stop(self, call: EngineCall) -> web.Response:
+        """Stop the container, with the timeout `t` and (from API 1.42) `signal`; respond 204."""
         await self.actions.stop(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
     async def restart(self, call: EngineCall) -> web.Response:
+        """Restart the container, with the timeout `t` and (from API 1.42) `signal`; respond 204."""
         await self.actions.restart(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )

@@ -84,7 +84,11 @@ class _RunSession:
         await self._frames.aclose()  # type: ignore[attr-defined]  # it's a generator
 
     async def _run_and_report(self, warnings: list[str]) -> AsyncIterator[bytes]:
-        """Start the container; yield its status frames and, unless detached, its output."""
+        """Start the container; yield its status frames and, unless detached, its output.
+
+        A failed start ends with an `Error` frame. The last frame has the exit status, any wait
+        error, and a diagnosis if it is certain. A terminal's output is framed as stdout.
+        """
         run = self._run
         yield _encode_status_frame({"Id": run.created.id, "Warnings": warnings})
         try:

@@ -58,7 +58,7 @@ class SystemRouter:
         return web.Response(body=body, headers=headers)
 
     def _describe_swarm(self) -> str:
-        """Return the ping's `Swarm` header: the node's state, and a member's role."""
+        """Return the ping's `Swarm` header: "active/manager", "active/worker" or the state."""
         swarm = self._system.describe_swarm()
         if swarm.LocalNodeState != "active":
             return swarm.LocalNodeState

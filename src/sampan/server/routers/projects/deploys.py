@@ -170,7 +170,10 @@ async def _stream_held(run: ChangeRun) -> AsyncIterator[bytes]:
 
 
 async def _stream_change(run: ChangeRun) -> AsyncIterator[bytes]:
-    """Yield the change's events and then its result; there is no result at shutdown."""
+    """Yield the change's events and then its result as JSON; there is no result at shutdown.
+
+    A failure has the first error's status, and a message with each distinct error and the summary.
+    """
     async for event in run.follow():
         yield codec.encode(event)
     if not run.concluded.is_set():

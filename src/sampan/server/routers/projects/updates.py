@@ -113,7 +113,10 @@ class UpdateRouter(Collaborator, kw_only=True):
         return await streams.send_bytes(call, self._report_stages(call, body), JSON)
 
     async def await_ready(self, call: EngineCall) -> web.StreamResponse:
-        """Wait until the container is ready; with `progress`, stream the wait as stages."""
+        """Wait until the container is ready and respond 204; with `progress`, stream stages.
+
+        If it fails, raises Conflict, or with `progress` reports the error in the last stage.
+        """
         if not call.flag("progress"):
             await self.replacer.await_first_ready(call.subject)
             return call.empty()
@@ -144,7 +147,10 @@ class UpdateRouter(Collaborator, kw_only=True):
             task.cancel()
 
     async def proceed(self, call: EngineCall) -> web.Response:
-        """Resume a paused update, as failed with `error`. Raises Conflict if none is paused."""
+        """Resume a paused update, as failed if `error` is set; respond 204.
+
+        Raises Conflict if none is paused.
+        """
         reply = self._paused.pop(call.params["id"], None)
         if reply is None:
             raise Conflict(f"no replacement is pending for container {call.params['id']}")
