@@ -140,6 +140,7 @@ class DiskUsages(StoreUser, kw_only=True):
         return total
 
     async def _list_cache_rows(self) -> list[BuildCacheRecord]:
+        """Return the build cache's records in their API form."""
         return [
             BuildCacheRecord(
                 ID=record.id,

@@ -45,8 +45,8 @@ class EngineEvent(Struct, frozen=True):
 class ContainerRunExit(Struct, frozen=True):
     """A container exit.
 
-    `is_asked`: a stop was requested. `is_attended`: a client was attached. `is_seen`: the host was
-    up.
+    `is_requested`: a stop was requested. `is_attached`: a client was attached. `is_recorded`: a
+    monitor recorded the exit, which it can't do if the host goes down.
     """
 
     status: "ExitStatus"
@@ -95,7 +95,8 @@ class EventLog:
     ) -> None:
         """Record an event and pass it to subscribers, observers and the recorder.
 
-        `time_ns` 0 means now. Events whose actor or `container` attribute is `hidden` are dropped.
+        `time_ns` 0 means now. Events whose actor or `container` attribute is in `hidden_ids` are
+        dropped.
         """
         if self.hidden and self.hidden & {actor_id, (attributes or {}).get("container")}:
             return
@@ -180,6 +181,7 @@ class EventLog:
 
     @contextmanager
     def subscribe(self) -> Iterator[Subscription[EngineEvent]]:
+        """Yield a subscription to the events published during the block, without history."""
         with self._live.subscribe() as subscription:
             yield subscription
 

@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 
 
 class ProblemFinding(Struct, frozen=True):
-    """Something that is wrong now. It reads: `subject` `what` at 03:12: `detail`.
+    """Something that is wrong now. It reads: `subject` `summary` at 03:12: `detail`.
 
     The subject is the problem's key. It contains a space, so that it can't be a container name:
-    "release of shop". `what` is in the past tense, and changing it sends a new alert; `detail`
+    "release of shop". `summary` is in the past tense, and changing it sends a new alert; `detail`
     may change freely. `command` fixes the problem, or shows more.
     """
 

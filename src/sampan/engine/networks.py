@@ -199,7 +199,8 @@ class LocalNetworks(Collaborator, kw_only=True):
     async def prune(self, filters: Filters) -> NetworksPruned:
         """Remove the user-defined networks in which no container runs.
 
-        Eligible networks go to the trash. Publishes `destroy` and `prune` events.
+        Eligible networks go to the trash. Publishes `destroy` and `prune` events. Only the
+        candidates of `list_prunable` are removed. Returns their names, or None for none.
         """
         prunable = await self.list_prunable(filters)
         removed = []

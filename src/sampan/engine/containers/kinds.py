@@ -34,7 +34,7 @@ class ContainerKind(Struct, frozen=True):
 
 
 # fmt: off
-#                                                       saved  data   trash  update alert  domain
+#                                                       backup mounts trash  update alert  domain
 ORDINARY            = ContainerKind("ordinary",         True,  True,  True,  True,  True,  True)
 AUTO_REMOVE         = ContainerKind("run --rm",         False, True,  False, False, False, True)
 ONE_OFF             = ContainerKind("compose run",      True,  True,  True,  False, True,  False)

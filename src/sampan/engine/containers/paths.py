@@ -1,6 +1,6 @@
 """The paths of containers' files.
 
-    <data-root>/containers/<id>/          home: kept until the container is removed
+    <data-root>/containers/<id>/          retained until the container is removed
         <id>-json.log  hostname  hosts  resolv.conf
         mount-id  diff                    for tools that read Docker's directories (run/rootfs.py)
     <exec-root>/tasks/<id>/               the running task's directory (runtime.tasks)

@@ -1,13 +1,9 @@
-"""The immutable container record, its state transitions and its stored form.
+"""The immutable container record, its state transitions and its stored form (versioned JSON).
 
-A record changes only by pure functions `Container -> Container` that `ContainerRegistry.update`
-applies; the task, waiters and attached clients are in `live.py`.
-
-`config` and `host` are the client's request, completed with the image's config and the engine's
-defaults, because inspect must return them. The status is derived from the state's fields
-(`runtime.state` has the diagram), so it can't disagree with them.
-
-The stored document is the JSON of this record; `version` names its layout.
+A record changes only by pure functions that `ContainerRegistry.update` applies; the task, waiters
+and attached clients are in `live.py`. `config` and `host` are the client's request, completed with
+the image's config and the engine's defaults, because inspect must return them. The status is
+derived from the state's fields (diagram in `runtime.state`), so it can't disagree with them.
 """
 
 import ipaddress
@@ -90,10 +86,7 @@ class RunState(Struct, frozen=True):
 
     @property
     def running(self) -> bool:
-        """Return whether the container has a process, or is between two runs of a restart policy.
-
-        In both cases clients may stop the container, but not remove it.
-        """
+        """Return whether the container has a process or awaits a restart; either blocks removal."""
         return self.pid > 0 or self.restarting
 
     @property
@@ -142,7 +135,7 @@ class MountPoint(Struct, frozen=True):
 
 
 class NetworkMembership(Struct, frozen=True):
-    """A network attachment: the requested settings and, while running, the endpoint."""
+    """A network attachment: the requested settings (`asked`) and, while running, the endpoint."""
 
     network_id: str
     asked: EndpointSettings
@@ -170,8 +163,8 @@ class ReplacementState(Struct, frozen=True):
     """The state of the hidden container of an unfinished update (engine/updates).
 
     `other` is its counterpart, and `name` is the name that passes between the two. `until_ns` is
-    the deadline for draining a retired container's connections. `called_off` means that a user has
-    stopped the service.
+    the deadline for draining a retired container's connections. `called_off` means that the update
+    is cancelled because a user has stopped the service.
 
     A new container also records the name of its `snapshot`, the ports that the old container
     `listened` on (set once only the readiness check remains), and after a revert the `outcomes` for
@@ -217,10 +210,13 @@ class Container(Struct, frozen=True):
     log_path: str = ""
     driver: str = "overlay2"
     restart_count: int = 0
-    asked_labels: tuple[str, ...] | None = None  # label names; None in older records
+    # Names of the labels that the creator set; None in older records.
+    asked_labels: tuple[str, ...] | None = None
     own_config: ContainerConfig | None = None  # the creator's part of `config`, without labels
     request: CreateRequest | None = None  # kept only for automatic updates, which repeat it
+    # The owner of the network namespace, with `--network container:`.
     share: NetworkShare | None = None
+    # Set only while an unfinished update hides the container.
     succession: ReplacementState | None = None
     lineage: str = ""  # outside of projects: the history key inherited through updates
     is_socket_checked: bool = False  # False: predates the restricted socket checks, or is exempt
@@ -378,7 +374,7 @@ def mark_started(
 
 
 def mark_start_failed(container: Container, *, error: str, exit_code: int) -> Container:
-    """Record a failed start as created or exited, without restart, health, endpoints or ports."""
+    """Record a failed start's error and code; clear PID, pause, restart, health and endpoints."""
     state = replace(
         container.state,
         pid=0,
@@ -396,7 +392,8 @@ def mark_exited(
 ) -> Container:
     """Record the end of a run: no endpoints, ports or sandbox; health, if any, is unhealthy.
 
-    `restarting` increments the restart count, but is ignored if a user has requested a stop.
+    `restarting` increments the restart count, but is ignored if a user has requested a stop. Clears
+    the PID and the paused flag.
     """
     previous = container.state
     restarting = restarting and not previous.manually_stopped

@@ -107,9 +107,10 @@ class ContainerRegistry:
         return container
 
     def find(self, name_or_id: str) -> Container | None:
-        """Return a container by id, name, id prefix or link (`parent/alias`), or None.
+        """Return a container by id, name, link (`parent/alias`) or id prefix, or None.
 
-        Raises AmbiguousId.
+        A name may have a leading slash. Hidden containers are found too. Raises AmbiguousId if
+        several ids have the prefix.
         """
         if not name_or_id:
             return None
@@ -303,7 +304,10 @@ class ContainerRegistry:
 
     @contextmanager
     def reserve_name_or_undo(self, name: str, identifier: ContainerId) -> Iterator[None]:
-        """Reserve a name, and free it again if the block fails."""
+        """Reserve a name, and free it again if the block fails.
+
+        Raises ContainerNameTaken if another container holds the name.
+        """
         self.reserve(name, identifier)
         try:
             yield

@@ -149,7 +149,10 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
             await self.pauser.unpause(identifier)
 
     async def update(self, name_or_id: str, request: UpdateRequest) -> Sequence[str]:
-        """Apply `docker update` to the container and its successor; return the warnings."""
+        """Apply `docker update` to the container and its successor; return the warnings.
+
+        A successor that is removed meanwhile is ignored.
+        """
         visible, *hidden = _drop_retired(self._list_group(name_or_id))
         for member in hidden:
             with suppress(NotFound):
@@ -159,7 +162,10 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
     async def connect(
         self, network: str, name_or_id: str, settings: EndpointSettings | None
     ) -> None:
-        """Connect the container and its successor, after any start-first overlap has ended."""
+        """Connect the container and its successor, after any start-first overlap has ended.
+
+        A successor that is removed or already connected is ignored.
+        """
         visible, *hidden = _drop_retired(await self._wait_for_group(name_or_id, _has_no_overlap))
         await self.connections.connect(network, visible.id, settings)
         for member in hidden:
@@ -167,7 +173,10 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
                 await self.connections.connect(network, member.id, settings)
 
     async def disconnect(self, network: str, name_or_id: str, *, force: bool) -> None:
-        """Disconnect the container and its successor, after any start-first overlap has ended."""
+        """Disconnect the container and its successor, after any start-first overlap has ended.
+
+        A successor that is removed or not connected is ignored.
+        """
         group = (
             await self._wait_for_group(name_or_id, _has_no_overlap)
             if self.registry.find(name_or_id)
@@ -181,7 +190,7 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
                 await self.connections.disconnect(network, member.id)
 
     async def _notify_stop_request(self, name_or_id: str) -> None:
-        """Cancel any deploy that would start the container again."""
+        """Await the stop request observers, which cancel any deploy that would start it again."""
         identifier = self.registry.get(name_or_id).id
         for observer in self.live.stop_request_observers:
             await observer(identifier)
@@ -197,7 +206,9 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
     async def _list_late_update_group(self, stopped: Container) -> UpdateGroup:
         """Return the containers of an update that began during this stop, or an empty list.
 
-        Such an update has found the container running, so it would start the service again.
+        Such an update has found the container running, so it would start the service again. First
+        waits up to `LOCK_TIMEOUT_S` for the update to create its successor. An update whose
+        successor is not to be started is ignored.
         """
 
         def is_planned() -> bool:
@@ -217,7 +228,8 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
     ) -> UpdateGroup:
         """During an update, wait until its containers satisfy `is_settled`; return them.
 
-        The name may pass to the new container during the wait.
+        The name may pass to the new container during the wait. There is no timeout. Outside an
+        update, returns the one container immediately.
         """
         if len(group := self._list_group(name_or_id)) == 1:
             return group
@@ -255,6 +267,7 @@ def _mark_update_cancelled(member: Container) -> Container:
 
 
 def _drop_retired(group: UpdateGroup) -> UpdateGroup:
+    """Return the group without the old containers that a committed update has retired."""
     return [
         member
         for member in group

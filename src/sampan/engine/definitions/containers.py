@@ -44,7 +44,11 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         ]
 
     async def export(self, container: Container) -> ContainerDefinition:
-        """Return the container's definition; it counts as running if an update has stopped it."""
+        """Return the container's definition; it counts as running if an update has stopped it.
+
+        The definition has the user's settings and injected files, with names instead of IDs. A
+        generated hostname is stored in `Hostname`, outside the request.
+        """
         counterparts = self.registry.list_counterparts(container.id)
         is_updating = any(
             counterpart.replacement_state.role in {ROLE_START_FIRST, ROLE_STOP_FIRST}
@@ -131,7 +135,11 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         ), files
 
     def _recover_settings(self, container: Container) -> ContainerConfig:
-        """Reconstruct the user-specified config of a container from an earlier version. Blocks."""
+        """Reconstruct the user-specified config of a container from an earlier version. Blocks.
+
+        Uses the stored request if there is one. Otherwise subtracts the image's settings and a
+        generated hostname from the config; a removed image counts as empty.
+        """
         image = ImageRunConfig()
         config = container.config
         with suppress(NotFound):  # the image was force-removed

@@ -153,7 +153,10 @@ class StepActions(ContainerOperation, kw_only=True):
         )
 
     async def _restore_data(self, run: ChangeRun, step: DeployStep) -> None:
-        """Wait for earlier updates, save the old containers' start times, then restore the data."""
+        """Wait for earlier updates, save the old containers' start times, then restore the data.
+
+        In a repeated step, data that is already reverted is not an error.
+        """
         assert run.intent.data is not None
         for member in run.target.containers:
             await self.containers.await_earlier_update(member)
@@ -270,7 +273,10 @@ class StepActions(ContainerOperation, kw_only=True):
             raise
 
     async def _stop_pid_sharers(self, run: ChangeRun, owner: Container) -> None:
-        """Stop the outdated containers in a PID namespace, before the kernel kills them."""
+        """Stop the outdated containers in a PID namespace, before the kernel kills them.
+
+        Recurses into their own sharers first, and runs the `pre_stop` hooks.
+        """
         for service in run.target.Services:
             for sharer in map(
                 self.containers.find_old, service.list_containers_with(TargetAction.RECREATE)
@@ -297,8 +303,9 @@ class StepActions(ContainerOperation, kw_only=True):
     async def _run_pre_start(self, run: ChangeRun, step: DeployStep) -> None:
         """Run each pending `pre_start` hook in its own container, and save the progress.
 
-        A successful hook's container is removed; a failed hook's remains for inspection. Raises
-        Conflict or ResultUnknown.
+        A hook that was already attempted is only awaited. A successful hook's container is removed
+        with its anonymous volumes; a failed hook's remains for inspection. Raises Conflict or
+        ResultUnknown.
         """
         for index, hook in enumerate(run.get_service(step.service).Hooks.PreStart):
             progress_key = f"{step.id} {index}"
@@ -336,8 +343,8 @@ class StepActions(ContainerOperation, kw_only=True):
     async def _await_hook(self, hook: TargetContainer, title: str) -> None:
         """Wait for a hook to exit.
 
-        Raises Conflict, with its last log lines, if it failed, and ResultUnknown if it never
-        started.
+        `title` names the hook in these errors. Raises Conflict, with its last log lines, if it
+        failed, and ResultUnknown if it never started.
         """
         await wait_until(lambda: not self.registry.get(hook.Name).state.running)
         container = self.registry.get(hook.Name)
@@ -381,7 +388,11 @@ class StepActions(ContainerOperation, kw_only=True):
             await self.containers.run_hooks(service, container, service.Hooks.PostStart)
 
     async def _restart(self, run: ChangeRun, step: DeployStep) -> None:
-        """Stop and start the service's containers, with their `pre_stop` and `post_start` hooks."""
+        """Stop and start the service's containers, with their `pre_stop` and `post_start` hooks.
+
+        Handles the `RESTART` containers one at a time, and reports progress. Raises before a start
+        if the change is aborted.
+        """
         service = run.get_service(step.service)
         for container in self._list_current(run, step, [TargetAction.RESTART]):
             with run.reporting(container.name, "Stopping", "Stopped"):
@@ -424,7 +435,9 @@ class StepActions(ContainerOperation, kw_only=True):
     async def _verify(self, run: ChangeRun, _step: DeployStep) -> None:
         """Raise Conflict unless the whole target is installed and no updated container has died.
 
-        With `up --wait`, also waits until each container is running or healthy, or has completed.
+        With `up --wait`, also waits until each container is running or healthy, or has completed. A
+        new container that has a readiness check is checked again if it has no process, or if a
+        resumed change updated its unit.
         """
         units = map_units(run.target)
         if run.target.Wait:

@@ -228,7 +228,10 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         entries: Sequence[ProjectChange],
         members: Sequence[Container],
     ) -> ProjectChange:
-        """Return the history entry, with everything that the change plans to do."""
+        """Return the history entry, with everything that the change plans to do.
+
+        The entry is in the state RUNNING, and is not stored yet.
+        """
         histories = self.journal.histories
         target = request.Target
         previous = next((entry for entry in reversed(entries) if entry.Id), None)

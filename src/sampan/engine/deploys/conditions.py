@@ -110,8 +110,8 @@ class ChangeConditions(ContainerOperation, kw_only=True):
     async def _poll(self, container: Container, condition: str, timeout_s: float) -> None:
         """Poll until the condition holds; a `timeout_s` of 0 means no timeout.
 
-        Raises ConditionFailed if it never can hold or the container is in a restart loop, and
-        Unavailable after the timeout.
+        Raises ConditionFailed if it never can hold, or the container was never started or is in a
+        restart loop, and Unavailable after the timeout.
         """
         started_s = time.monotonic()
         while not is_met(

@@ -118,7 +118,10 @@ class ChangeContainers(ContainerOperation, kw_only=True):
     async def create(
         self, name: str, template: ContainerTemplate, request: CreateRequest
     ) -> Container:
-        """Create a container. The caller must `copy_files` before it starts the container."""
+        """Create a container with the template's image ID, injected files and anonymous volumes.
+
+        The caller must call `copy_files` before it starts the container.
+        """
         definition = ContainerDefinition(
             Name=name,
             ImageId=template.ImageId,
@@ -188,4 +191,5 @@ class ChangeContainers(ContainerOperation, kw_only=True):
 
 
 async def _stream(content: bytes) -> AsyncIterator[bytes]:
+    """Yield the content as a single chunk."""
     yield content

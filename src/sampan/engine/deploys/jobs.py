@@ -66,7 +66,8 @@ class ChangeJobs(Collaborator, kw_only=True):
     async def switch(self, run: ChangeRun) -> None:
         """Create, replace and remove jobs to match the target, and report each to the run.
 
-        Idempotent. Raises AlreadyExists if a job outside the project has the same name.
+        Idempotent. A target job without a `Spec` is removed. Jobs that the target doesn't list are
+        not changed. Raises AlreadyExists if a job outside the project has the same name.
         """
         project_jobs = await self.load_current(run.intent.key)
         records = await self.workers.run(self.store.load)

@@ -107,7 +107,9 @@ class ChangeJournal(ContainerOperation, kw_only=True):
     async def record_retry(self, intent: ChangeIntent, old: Container) -> None:
         """List a container as replaced again, after a daemon restart undid its update.
 
-        Raises Conflict if the update was undone because the new version failed.
+        Also drops the container's interrupted failures that are not marked `IsProblem`. Does
+        nothing if the entry already lists the container. Raises Conflict if the update was undone
+        because the new version failed.
         """
         recorded = self.find_entry(intent.key, intent.entry.Id) or intent.entry
         for failure in recorded.Failed:
@@ -169,7 +171,10 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         self.histories.prune_orphaned([intent.key])
 
     async def record_delivered(self, key: str, identifier: str) -> None:
-        """Record that a client has the result of a rollback, so the next rollback reverses it."""
+        """Record that a client has the result of a rollback, so the next rollback reverses it.
+
+        Does nothing for other entries. If the write fails, the mark is set in memory only.
+        """
 
         def deliver(entry: ProjectChange) -> ProjectChange:
             if entry.Id != identifier or entry.Rollback is None:
@@ -181,7 +186,11 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         )
 
     def is_repair(self, run: ChangeRun) -> bool:
-        """Return whether an `up` with nothing to replace accepts the state that a failure left."""
+        """Return whether an `up` with nothing to replace accepts the state that a failure left.
+
+        The first unsettled change that the run covers decides: all containers of its services must
+        be working. Returns False if there is no such change.
+        """
         members = self.list_members(run.intent.key)
         services = set(map(get_service, members))
         for entry in self.histories.list_entries(run.intent.key):

@@ -186,7 +186,8 @@ def _explain_irreversibility(run: ChangeRun, entry: ProjectChange, replicas: Rep
 def settle_earlier(run: ChangeRun, change: ProjectChange, services: set[str]) -> ProjectChange:
     """Return a failed `change` as settled, if `run` covers the existing services it touched.
 
-    Otherwise returns `change` itself.
+    Otherwise returns `change` itself. "Settled" means that the failure no longer needs a repair or
+    a rollback.
     """
     covered = {service.Name for service in run.target.Services} | list_touched(run.intent.entry)
     covered |= {format_job_name(job.Name) for job in run.target.Jobs}

@@ -93,9 +93,10 @@ class ServiceReplacement:
     async def _prepare(self, member: TargetContainer) -> Container:
         """Return the old container, once it is in the state that the update expects.
 
-        Aborts the change if a user has stopped the container. In a resumed change, starts the
-        container. For an exclusive service, stops the other replicas. Raises ChangeCancelled if the
-        change is cancelled or has failed.
+        First waits up to `RECONNECT_TIMEOUT_S` for it to join its owner's namespaces. A later
+        replica of an exclusive service is then returned at once. Aborts the change if a user has
+        stopped the container. In a resumed change, starts the container. For an exclusive service,
+        stops the other replicas. Raises ChangeCancelled if the change is cancelled or has failed.
         """
         run = self._run
         await self._containers.live.starts.wait_until(
@@ -128,7 +129,8 @@ class ServiceReplacement:
         """Update one replica in a background task, and wait until the new container takes over.
 
         Returns the task, which then drains and removes the old container. An error after the switch
-        only causes a warning. An automatic update publishes an `auto_update` event.
+        only causes a warning. An automatic update publishes an `auto_update` event. An error before
+        the switch is raised. The task is also added to the run's `retirements`.
         """
         run = self._run
         old = await self._prepare(member)

@@ -41,7 +41,11 @@ class ReleaseReports(ContainerOperation, kw_only=True):
     _began_ns: int = field(default_factory=gotime.now_ns)
 
     async def list_releases(self, key: str) -> list[ReleaseView]:
-        """Return the rows of `compose history`, oldest first. They contain no secrets."""
+        """Return the rows of `compose history`, oldest first. They contain no secrets.
+
+        Each row has the changed services and jobs, the previous images, and the failures. The
+        newest change that still has an effect is the active one, if it is a release.
+        """
         entries = self.journal.histories.list_entries(key)
         described = await self.journal.histories.describe_changes(key, failed=True)
         replaced = {entry.Number: entry.Replaced for entry in described}
@@ -128,12 +132,15 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         return partial_changes if is_unresolved and has_release and not key.startswith("/") else []
 
     def _list_outdated(self, entry: ProjectChange) -> list[Container]:
-        """Return the old containers that the change left behind, if they exist and are visible."""
+        """Return the old containers that the change failed to replace, if present and visible."""
         containers = map(self.registry.find, entry.Behind)
         return [container for container in containers if container and not container.succession]
 
     def _list_unstarted(self, entry: ProjectChange) -> list[str]:
-        """Return the services and jobs that the change failed to start and that are still down."""
+        """Return the services and jobs that the change failed to start and that are still down.
+
+        A name without a container, such as a job's, is always included.
+        """
         names = []
         for name in entry.Unstarted:
             container = self.registry.find(name)

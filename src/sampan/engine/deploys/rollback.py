@@ -89,7 +89,9 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
     def read_history(self, key: str) -> list[ProjectChange]:
         """Return the history, with only the containers that were really replaced.
 
-        Also completes the entries of older clients. Nothing is written.
+        Also completes the entries of older clients. Nothing is written. An entry without a state,
+        whose containers were not all replaced, becomes CANCELLED. Outside a project, failures lose
+        their service name.
         """
         entries = []
         for entry in self.journal.histories.list_entries(key):
@@ -247,7 +249,11 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
     def _adapt_template(
         self, draft: _Draft, previous: ReplacedContainer, current: ReplacedContainer
     ) -> ContainerTemplate:
-        """Adapt a previous definition to a replica, which keeps its number, name and volumes."""
+        """Adapt a previous definition to a replica, which keeps its number, name and volumes.
+
+        A shared container that no longer exists is replaced with the replica's current owner.
+        Without recorded files, the request's archives are used.
+        """
         config = previous.Config
         removed_names = {old.Name for entry in draft.entries for old in entry.Removed}
         owners = sorted(list_shared(current.Config.HostConfig))
@@ -330,7 +336,10 @@ def _is_same_definition(previous: ReplacedContainer, current: ReplacedContainer)
 
 
 def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> None:
-    """Add to `draft` the start of an unchanged service that a failed change left stopped."""
+    """Add to `draft` the start of an unchanged service that a failed change left stopped.
+
+    Adds nothing if all replicas are running. `pre_start` hooks are dropped.
+    """
     stopped = [replica for replica in replicas if not replica.state.running]
     if not stopped:
         return

@@ -95,7 +95,9 @@ def choose_rollback(
 ) -> RollbackChoice:
     """Choose for each service its release, and the change that has the snapshots of its data.
 
-    `awaited` has the migrations that each existing service waits for. Raises NotFound and Conflict.
+    `awaited` has the migrations that each existing service waits for. Restoring the data of
+    selected services also selects their migrations and those migrations' dependents. Raises
+    NotFound if there is nothing to roll back, and Conflict if `To` is not a working release.
     """
     if not entries:
         raise HistoryEmpty
@@ -144,7 +146,8 @@ def _get_last_undoable(
 ) -> ProjectChange:
     """Return the last change with something to undo, in one service or (None) in any.
 
-    Automatically reverted failures count only with `WithData`. Raises NotFound if there is none.
+    Automatically reverted failures count only with `WithData`. For the change that the request has
+    cancelled, the services that it planned to update count too. Raises NotFound if there is none.
     """
     for entry in reversed(entries if request.WithData else drop_reverted(entries)):
         services = _list_undoable(entry, with_data=request.WithData)

@@ -70,7 +70,11 @@ class ChangeRun:
     # --- steps ------------------------------------------------------------------------------------
 
     async def run_steps(self, perform: StepPerformer) -> None:
-        """Run steps until none is left. Their failures go to `progress` and `errors`."""
+        """Run steps until none is left. Their failures go to `progress` and `errors`.
+
+        Steps whose dependencies are done run concurrently, each at most once. If this call is
+        cancelled, the running steps are cancelled and awaited.
+        """
         attempted: set[str] = set()
         try:
             while True:
@@ -152,7 +156,8 @@ class ChangeRun:
     async def cancel(self, mode: CancelMode, reason: str) -> None:
         """Prevent further steps, interrupt the steps that only wait, and set `released`.
 
-        The cancellation applies even if it can't be stored. An abort is never downgraded.
+        The cancellation applies even if it can't be stored. An abort is never downgraded. Does
+        nothing if the change is already cancelled in this mode.
         """
         if self.progress.cancel in {mode, CancelMode.ABORT}:
             return
@@ -166,7 +171,7 @@ class ChangeRun:
         self.released.set()
 
     async def await_starts(self) -> None:
-        """Wait briefly for running starts, which a user's `stop` would otherwise miss."""
+        """Wait up to 30 s for running starts, which a user's `stop` would otherwise miss."""
         starts = [
             task for name, task in self._tasks.items() if self.steps[name].kind is StepKind.START
         ]
@@ -217,6 +222,7 @@ class ChangeRun:
         self._has_new_events.set()
 
     async def await_closed(self) -> None:
+        """Wait until the event stream is closed."""
         async for _ in self.follow():
             pass
 

@@ -1,4 +1,4 @@
-"""Begin, resume, cancel and conclude the changes of all projects: at most one for each project.
+"""Begin, resume, cancel and finish the changes of all projects: at most one for each project.
 
     admit -> COMMIT the intent -> run the steps -> write the result -> delete the intent
                                                     '-> or replace it with an automatic rollback
@@ -93,7 +93,7 @@ class DeployService(ContainerOperation, kw_only=True):
         """Return the last and the running change.
 
         Aborts a client-driven change whose project has been removed, so that a stalled client
-        cannot block the project.
+        cannot block the project. First waits for an admission in progress.
         """
         await wait_until(lambda: key not in self._admitting)
         run = self._runs.get(key)
@@ -247,7 +247,10 @@ class DeployService(ContainerOperation, kw_only=True):
         return replace(intent, entry=entry, data=plan.data)
 
     async def _commit(self, intent: ChangeIntent) -> ChangeRun:
-        """Store the intent, add the history entry and run the change in the background."""
+        """Store the intent, add the history entry and run the change in the background.
+
+        Returns the run. A failure to add the entry is ignored here, because the run tries again.
+        """
         run = ChangeRun(intent, ChangeProgress(), self.journal.save)
         await self.journal.commit(run)
         with suppress(SampanError, OSError):  # `_run_steps` tries again
@@ -266,7 +269,8 @@ class DeployService(ContainerOperation, kw_only=True):
         """Run a change to completion, store its result, and delete its intent.
 
         If a failed atomic change is rolled back automatically, relays the rollback's events. Closes
-        the run once its old containers have been removed.
+        the run once its old containers have been removed. An incomplete change gets the project's
+        state appended to its `summary`.
         """
         key = run.intent.key
         try:
@@ -277,7 +281,7 @@ class DeployService(ContainerOperation, kw_only=True):
                 log.info(fields("change.ended", project=key, complete=run.is_complete))
                 rollback = await self._roll_back_failure(run)
                 if rollback is None:
-                    with suppress(SampanError, OSError):  # the next daemon finds it concluded
+                    with suppress(SampanError, OSError):  # the next daemon finds it finished
                         await self.journal.discard(key)
                     del self._runs[key]
                 else:
@@ -316,7 +320,8 @@ class DeployService(ContainerOperation, kw_only=True):
     async def _roll_back_failure(self, run: ChangeRun) -> ChangeRun | None:
         """Begin the automatic rollback of a failed atomic change, or return None.
 
-        If a rollback is needed but unsafe or impossible, sets `run.summary` to the reason.
+        If a rollback is needed but unsafe or impossible, sets `run.summary` to the reason. A
+        project's first deploy is never rolled back.
         """
         key = run.intent.key
         entries = self.journal.histories.list_entries(key)
@@ -369,10 +374,11 @@ class DeployService(ContainerOperation, kw_only=True):
             await run.cancel(CancelMode.INTERRUPT, "the user interrupted it")
 
     async def finish(self, key: str, identifier: str, error: str) -> str:
-        """Accept the result of a client-driven change, and wait until the change is concluded.
+        """Accept the result of a client-driven change, and wait until the change has finished.
 
         Returns the summary of a failure, or "". If the change is no longer running, only records
-        that the client has received its result.
+        that the client has received its result. A nonempty `error` is recorded as the change's
+        failure.
         """
         run = self._runs.get(key)
         if run is None or run.intent.entry.Id != identifier:

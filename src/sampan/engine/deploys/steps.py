@@ -89,7 +89,10 @@ def list_next_steps(
 ) -> list[DeployStep]:
     """Return the steps that can begin now.
 
-    If there are none and none is `running`, the change has finished.
+    If there are none and none is `running`, the change has finished. No step begins after a
+    cancellation, or after a failure that will be rolled back automatically. After other failures,
+    only the steps that restart stopped services begin. A step whose `needs` did not succeed is
+    skipped.
     """
     if progress.cancel or (progress.failures and _will_roll_back(intent, progress)):
         return []
@@ -107,7 +110,12 @@ def list_next_steps(
 
 
 def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
-    """Return whether an automatic rollback will follow, provided that nothing new starts."""
+    """Return whether an automatic rollback will follow, provided that nothing new starts.
+
+    That requires `can_roll_back`, and that no irreversible step was attempted: a removal of
+    conflicts, a `pre_start` hook, the start of a recreated service or a new migration, or a
+    stop-first update that was not undone.
+    """
     irreversible = {StepKind.REMOVE_CONFLICTS.value}
     for service in intent.target.Services:
         irreversible.add(StepKind.PRE_START.make_id(service.Name))
@@ -123,7 +131,10 @@ def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
 
 
 def _list_repairs(steps: Mapping[str, DeployStep], progress: ChangeProgress) -> set[str]:
-    """Return the steps needed to bring up the services that attempted steps have taken down."""
+    """Return the steps needed to bring up the services that attempted steps have taken down.
+
+    Their prerequisites are included, except for steps marked `is_update`.
+    """
     repairs = [step.id for step in steps.values() if step.repairs & progress.attempts.keys()]
     reached = collect_reachable(repairs, lambda name: steps[name].after | steps[name].needs)
     return {name for name in reached if not steps[name].is_update}
@@ -194,7 +205,7 @@ class _StepPlanner:
     def _plan_creations(self) -> None:
         """Add the STOP steps, then the CREATE steps that can precede all starts.
 
-        Errors so surface as early as possible. Members of units, and services that refer to a
+        Errors then surface as early as possible. Members of units, and services that refer to a
         container which doesn't exist yet, are created later.
         """
         stops: set[str] = set()
@@ -226,7 +237,10 @@ class _StepPlanner:
         return {self._units.get(other, other) for other in needed} - {name}
 
     def _plan_service(self, name: str) -> set[str]:
-        """Add the steps of a service and its dependencies; return those that dependents await."""
+        """Add the steps of a service and its dependencies; return those that dependents await.
+
+        A service is planned only once. A member of a unit gets no steps of its own.
+        """
         if name in self._final_steps or name in self._units:
             return self._final_steps.get(name, set())
         self._final_steps[name] = set()  # labels from different releases may form a cycle

@@ -1,7 +1,7 @@
 """Replace the containers that share an owner's namespaces or volumes, together with that owner.
 
     the old owner is about to stop   stop the old sharers
-    the new owner has started        create and start the new sharers, under interim names
+    the new owner has started        create and start the new sharers, under temporary names
     the new owner is ready           check the new sharers; the owner's COMMIT follows
     afterwards, and after a crash    keep the sharers that belong to the owner that remains
 
@@ -52,7 +52,7 @@ class SharingUnit(Struct, frozen=True):
         return f"{shorten_id(member.Id or self.owner.Containers[0].Id)}_{member.Name}"
 
     def _find_new(self, member: TargetContainer) -> Container | None:
-        """Return the member's new container while it has its interim name, or None."""
+        """Return the member's new container while it has its temporary name, or None."""
         return self.containers.registry.find(self._make_interim_name(member))
 
     async def stop_old(self) -> None:
@@ -63,7 +63,7 @@ class SharingUnit(Struct, frozen=True):
                     await self.containers.stop(self.run, old, service)
 
     async def start_new(self, new_owner: Container) -> None:
-        """Create and start the new sharers under interim names, and run their `post_start` hooks.
+        """Create and start the new sharers under temporary names, with their `post_start` hooks.
 
         Each waits for its `service_healthy` dependencies within the unit, and takes over its old
         container's volumes unless volumes are renewed.
@@ -133,7 +133,7 @@ class SharingUnit(Struct, frozen=True):
                 raise Conflict(f"THE SERVICE IS DOWN, as the old container of {old.name} {reason}")
 
     async def remove_new(self) -> None:
-        """Stop and remove the new sharers that still have interim names, ignoring errors."""
+        """Stop and remove the new sharers that still have temporary names, ignoring errors."""
         for _, member in reversed(self.list_sharers()):
             if new := self._find_new(member):
                 with suppress(SampanError, OSError):  # the owner's undo must follow in any case
@@ -144,8 +144,8 @@ class SharingUnit(Struct, frozen=True):
         """Finish or undo the replacement of the sharers, according to the owner. Idempotent.
 
         If the owner was replaced, removes the old sharers and renames the new ones. Otherwise
-        removes the new sharers and restarts the old ones. Raises Conflict if an old sharer does not
-        become ready again.
+        removes the new sharers and, if the old owner is running and the change is not aborted,
+        restarts the old ones. Raises Conflict if an old sharer does not become ready again.
         """
         containers = self.containers
         old_owner = containers.find_old(self.owner.Containers[0])

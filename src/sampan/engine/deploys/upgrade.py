@@ -14,8 +14,9 @@ class _UnfinishedRelease(msgspec.Struct, frozen=True, kw_only=True):
 
     project: str
     repository: str
+    # When the update began, in Unix seconds.
     begun_s: int
-    formers: dict[str, str]  # the previous image of each service
+    formers: dict[str, str]  # the previous image ID, by service
     migrations: list[str] = []
     waiting: list[str] = []  # services that were not running
     failed_migration: str = ""
@@ -31,7 +32,11 @@ async def upgrade_histories(journal: ChangeJournal, unfinished: Documents) -> No
 
 
 async def _mark_update_failed(journal: ChangeJournal, release: _UnfinishedRelease) -> None:
-    """Mark an automatic update's history entries as failed, if it is partially installed."""
+    """Mark an automatic update's history entries as failed, if it is partially installed.
+
+    That means that outdated containers remain, while another service was updated or a migration has
+    run. Only entries without a state, from `begun_s` onward, are changed.
+    """
     outdated_ids: list[str] = []
     has_migrated = False
     is_mixed = False

@@ -48,7 +48,8 @@ class CredentialChanges(Collaborator, kw_only=True):
         """Return a recently changed environment variable that the database ignored, or None.
 
         It is compared with the first previous container that used the same data volume within the
-        last day. Both values must be set.
+        last day. Both values must be set. Only volumes at a known database's data directory, and
+        not newer than the container, are checked.
         """
         current = parse_environment(database.config.Env)
         for mount in database.mounts:

@@ -206,7 +206,8 @@ def list_unwritable_mounts(
 ) -> list[UnwritableMount]:
     """Return the empty read-write mounts to which only root can write, unless the user is root.
 
-    A directory that has files may be meant only for reading. Raises OSError and InvalidArgument.
+    A directory that has files may be meant only for reading. Directories with an ACL are skipped
+    too. Raises OSError and InvalidArgument.
     """
     user = resolve_user(files.root, container.config.User, container.host.GroupAdd or [])
     unwritable = []

@@ -9,7 +9,10 @@ from sampan.runtime.runtimes import BUILT_IN_RUNTIMES
 
 
 def _is_visible(container: Container) -> bool:
-    """Return whether /proc shows the container's process. gVisor and Kata have their own kernel."""
+    """Return whether the container has a process and a built-in runtime, so /proc shows it.
+
+    Runtimes such as gVisor and Kata have their own kernel.
+    """
     return bool(container.state.pid) and container.host.Runtime in BUILT_IN_RUNTIMES
 
 

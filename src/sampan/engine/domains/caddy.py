@@ -1,7 +1,7 @@
 """Run Caddy: as `nobody`, outliving the daemon, and independent of the distribution's setup.
 
     <data-root>/domains/caddy/    its working directory, by which the next daemon finds it
-        Caddyfile  own/           written by the engine
+        Caddyfile  own/           written by the engine; own/ has copies of custom certificates
         ways/  waiting.sock       the replicas (upstreams.py), and where requests wait (dispatch.py)
         reloading                 exists while a reload is prepared (reloads.py)
         storage/                  Caddy's: certificates, accounts and its own CA
@@ -87,7 +87,10 @@ class Caddy:
         return CaddyProgram(key, self._versions[key])
 
     def prepare(self) -> None:
-        """Create Caddy's directories and chown its files, which a restore may have written."""
+        """Create Caddy's directories and chown its files, which a restore may have written.
+
+        The files below `storage` and `run` become owned by `nobody`; symlinks are not followed.
+        """
         make_caddy_directory(self.directory)
         make_readable_directory(self.directory / "own")
         for name in (STORAGE, "run"):

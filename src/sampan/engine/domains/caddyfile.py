@@ -37,7 +37,7 @@ from sampan.engine.domains.upstreams import (
     WAITING_SOCKET,
 )
 
-HOME = "/proc/self/cwd"  # Caddy's directory: its user can't pass through the data root
+HOME = "/proc/self/cwd"  # Caddy's directory: its user can't traverse the data root
 ADMIN = f"unix/{HOME}/run/admin.sock"
 STORAGE = "storage"
 CERTIFICATE_LOG = "run/certificates.log"
@@ -106,6 +106,7 @@ try_files /{RELOADING_LINK}
 header @sampan_reloading Connection close"""
 # Two digits of the request's random ID select one of 64 buckets. The matched file's name is the
 # upstream address.
+# The selected bucket is `sampan_turn`; elsewhere, `sampan_way` is the key of the upstream pool.
 _PLACEHOLDERS = """map {http.request.uuid} {sampan_turn} {
 ~^(.).{18}(.) "${1}${2}"
 }

@@ -87,7 +87,11 @@ class CertificateReader:
             self._errors.pop(name, None)
 
     def find_order(self, name: str, loaded_at: float) -> OrderState | None:
-        """Return the state of a domain's order, or None if it has a certificate."""
+        """Return the state of a domain's order, or None if it has a stored certificate.
+
+        `loaded_at` is when Caddy last loaded the domain. An ACME problem in the log counts as a
+        rejection by the CA.
+        """
         if any(map(self._load, self._list_stored(name))):
             return None
         return OrderState(
@@ -134,7 +138,10 @@ class CertificateReader:
         return CertificateState(_get_issuer_name(leaf), expires, error)
 
     def _list_stored(self, name: str) -> list[str]:
-        """Return the paths at which the current CA may have stored a certificate."""
+        """Return the paths at which the current CA may have stored a certificate.
+
+        The files may not exist. Returns [] if the storage can't be listed.
+        """
         is_internal = self._settings.is_internal(name)
         issuer_name = (
             _INTERNAL_ISSUER if is_internal else self._settings.acme.removeprefix("https://")

@@ -34,7 +34,10 @@ class ConntrackTimeoutRule:
         self._is_on: bool | None = None  # None: an earlier daemon may have left the table
 
     def set_enabled(self, *, is_on: bool) -> None:
-        """Add or remove the table, unless it is already in that state. A failure is only logged."""
+        """Add or remove the table, unless it is already in that state. A failure is only logged.
+
+        Does nothing on an engine that writes no rules. A failed change is not retried.
+        """
         if not self._table or is_on == self._is_on:
             return
         self._is_on = is_on

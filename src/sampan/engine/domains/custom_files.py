@@ -209,7 +209,11 @@ class CustomDomainFiles:
         return keys[0] if keys and exact not in keys else exact
 
     def copy_pem(self, *paths: Path) -> str:
-        """Join PEM files into one for Caddy, and return its path there. Raises InvalidArgument."""
+        """Concatenate PEM files into `own/HASH.pem` in Caddy's directory; return that path.
+
+        The path is relative, and an existing copy is reused. Raises InvalidArgument if a file is
+        unreadable or not text.
+        """
         content = "\n".join(map(_read_text, paths)).encode()
         name = f"own/{hashlib.sha256(content).hexdigest()[:32]}.pem"
         if not (self._caddy_directory / name).exists():
@@ -224,7 +228,10 @@ class CustomDomainFiles:
 
 
 def _list_files(directory: Path, depth: int) -> list[Path]:
-    """Return the files in use, sorted, down to `depth` levels of subdirectories. Raises OSError."""
+    """Return the files, sorted, down to `depth` levels of subdirectories.
+
+    Raises OSError. Hidden, backup and disabled files and directories are skipped.
+    """
     files = []
     for path in sorted(filter(_is_in_use, directory.iterdir())):
         if not path.is_dir():

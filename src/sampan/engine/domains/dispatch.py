@@ -64,6 +64,7 @@ class Dispatch(ContainerOperation, kw_only=True):
     _refresh_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def wake(self) -> None:
+        """Make `run` refresh the pools now."""
         self._woken.set()
 
     async def run(self) -> None:
@@ -216,7 +217,8 @@ class Dispatch(ContainerOperation, kw_only=True):
     ) -> None:
         """Respond with 204 to a Caddy subrequest once its request can proceed or has timed out.
 
-        Closes the connection at once if too many requests are waiting.
+        Closes the connection at once if too many requests are waiting, and without a response if
+        the request is malformed.
         """
         if len(self._waiting) >= _MAX_WAITING_REQUESTS:
             writer.close()
@@ -235,7 +237,10 @@ class Dispatch(ContainerOperation, kw_only=True):
             writer.close()
 
     async def _await_pool(self, key: str, reader: asyncio.StreamReader) -> None:
-        """Wait until the pool has a replica, its wait time is over, or the client disconnects."""
+        """Wait until the pool has a replica, its wait time is over, or the client disconnects.
+
+        First discards the request's headers. An unknown pool has no wait time.
+        """
         started = time.monotonic()
         await _skip_headers(reader)
         await self._refreshed.wait()  # that refresh may have begun before the request arrived
@@ -264,7 +269,8 @@ def _choose_poll_interval_s(
     """Return the poll interval: how soon a pool may change without an event.
 
     It is fast while a recently started replica doesn't listen, and the retry interval while a
-    replica doesn't listen or is on trial, or an empty pool expects one. Otherwise it is idle.
+    replica doesn't listen or belongs to an uncommitted update, or an empty pool expects one.
+    Otherwise it is idle.
     """
     not_listening = [
         replica for replica in replicas if replica.address and not replica.is_listening

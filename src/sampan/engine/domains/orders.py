@@ -1,9 +1,9 @@
 """Stay within the CA's rate limits when reloading Caddy. Pure.
 
 Each reload makes Caddy cancel its ACME orders and retry all failed domains. So a change that only
-adds or removes domains waits for the pending orders. A domain that failed validation backs off
-(`resting`): reloads for other sites omit it for half an hour after its last attempt. Let's Encrypt
-allows five failures an hour, and one attempt causes two.
+adds or removes domains waits for the pending orders. A domain that failed validation backs off:
+reloads for other sites omit it for half an hour after its last attempt. Let's Encrypt allows five
+failures an hour, and one attempt causes two.
 """
 
 from collections.abc import Collection, Mapping
@@ -17,7 +17,7 @@ MAX_ORDER_WAIT_S = 30.0  # an order that takes longer delays no other domain
 
 
 class OrderState(Struct, frozen=True):
-    """A domain without a certificate. Times are Unix seconds; `failed` is 0 for never."""
+    """A domain without a certificate. Times are Unix seconds; `failed_at` is 0 for never."""
 
     loaded: float
     failed: float = 0.0

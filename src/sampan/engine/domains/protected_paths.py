@@ -31,9 +31,9 @@ class GuardedPath(Struct, frozen=True, order=True):
 def plan_protected_paths(
     stored: Sequence[GuardedPath], containers: Sequence[Container]
 ) -> list[GuardedPath]:
-    """Return the protected paths of all containers, plus the stored paths of absent services.
+    """Return the containers' protected paths, plus the stored paths of absent services, sorted.
 
-    Pure.
+    A login for a whole domain is not included. Pure.
     """
     services = {container.service for container in containers}
     protected = {
@@ -53,7 +53,10 @@ def plan_protected_paths(
 
 
 def read_protected_paths(file: Path) -> list[GuardedPath]:
-    """Return the stored paths. Raises DataLoss for a damaged file, and OSError. Blocks."""
+    """Return the stored paths; [] if the file is missing.
+
+    Blocks. Raises DataLoss for a damaged file, and OSError.
+    """
     try:
         return msgspec.json.decode(file.read_bytes(), type=list[GuardedPath])
     except FileNotFoundError:

@@ -52,9 +52,10 @@ _ERROR_PREFIX = "adapting config using caddyfile: "
 
 
 class _ServedConfig(Struct, frozen=True):
-    """The configuration that Caddy last accepted, which omits the `resting` domains.
+    """The configuration that Caddy last accepted.
 
-    `loaded` is the Unix time at which Caddy last loaded each domain.
+    `loaded` is the Unix time at which Caddy last loaded each domain. `resting` has the domains that
+    the Caddyfile omits, because they are backing off after a rejected ACME order.
     """
 
     sites: dict[str, DomainSite] = {}
@@ -65,7 +66,7 @@ class _ServedConfig(Struct, frozen=True):
 
 
 class DomainSiteProblem(Struct, frozen=True):
-    """Why a site isn't served as configured. `what` is the problem's summary in `status`."""
+    """Why a site isn't served as configured; `status` shows the `summary`."""
 
     detail: str
     what: str = "has an invalid file"
@@ -226,7 +227,8 @@ class DomainProxy:
     def _record_rejected_sites(self, inputs: _ReconcileInputs, rejection: CaddyRefused) -> None:
         """Record the sites that made Caddy reject a change; this may stop Caddy.
 
-        Raises CaddyRefused if no site is responsible.
+        Sites that fail validation are responsible. If all are valid, the sites with a changed
+        snippet are, and Caddy is stopped. Raises CaddyRefused if no site is responsible.
         """
         self.caddy.validate(render_caddyfile({}, inputs.settings, inputs.program))
         previous_count = len(self._rejections)

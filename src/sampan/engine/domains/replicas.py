@@ -61,7 +61,7 @@ def _may_reuse_connections(replicas: Sequence[SiteReplica]) -> bool:
 
 
 def _can_respond(replica: SiteReplica, now_ns: int) -> bool:
-    """Return whether a listening replica has an address, and isn't stopping, paused or on trial.
+    """Return whether a replica listens, has an address, and isn't stopping, paused or uncommitted.
 
     One that started over `MAX_WAIT_S` ago counts as listening, except in the host network.
     """

@@ -59,6 +59,7 @@ class Domains(ContainerOperation, kw_only=True):
     _reported: dict[str, bool] = field(default_factory=dict)
 
     def wake(self) -> None:
+        """Make `run` reconcile now."""
         self._woken.set()
 
     def reconfigure(self, settings: DomainSettings) -> None:
@@ -214,6 +215,7 @@ class Domains(ContainerOperation, kw_only=True):
         return certificates
 
     def _read_certificates(self) -> dict[str, CertificateState]:
+        """Return the certificate state of each site, from Caddy's storage and log. Blocks."""
         reader = CertificateReader(self.proxy.caddy.directory, self.settings)
         return {name: reader.describe(name, site) for name, site in self.proxy.sites.items()}
 
@@ -236,7 +238,11 @@ class Domains(ContainerOperation, kw_only=True):
         return rows
 
     def _update_problem(self, subject: str, error: str, summary: str, resolved_text: str) -> None:
-        """Open or close the subject's problem if its state has changed."""
+        """Open or close the subject's problem if its state has changed.
+
+        A nonempty `error` opens the problem with `summary`; otherwise it is closed with
+        `resolved_text`. A changed error text alone is not reported.
+        """
         if self._reported.get(subject) == bool(error):
             return
         self._reported[subject] = bool(error)

@@ -34,6 +34,7 @@ class DomainSettings(Struct, frozen=True):
     email: str = ""
     acme: str = LETS_ENCRYPT
     acme_root: str = ""
+    # The directory of the administrator's files; named after the setting's key.
     folder: str = ""
     trusted_proxies: str = ""  # space-separated networks
 

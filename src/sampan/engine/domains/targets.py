@@ -241,7 +241,9 @@ class DomainTargets(ContainerFeature, kw_only=True):
     async def acquire(self, container: Container, run: RunEnvironment) -> RunEnvironment:
         """Check that Caddy can reach the container, and load a successor's access controls.
 
-        Raises DomainUnreachable and Unavailable.
+        A container without a domain is accepted, and `run` is returned unchanged. Raises
+        DomainUnreachable without a bridge, overlay or host network with egress, and Unavailable if
+        a new login can't be loaded.
         """
         outward = run.outward
         has_egress = outward and (outward.host_interface or outward.driver == OVERLAY)
@@ -290,7 +292,8 @@ class DomainTaken(Conflict):
 def _check_can_share_domain(name: str, container: Container, other: Container) -> None:
     """Raise Conflict if two running containers can't both have this domain.
 
-    They must be in the same project, and have the same redirect or the same service.
+    They must be in the same project, and have the same redirect or the same service. Another
+    project gives DomainTaken.
     """
     if other.project != container.project:
         raise DomainTaken(name, other)

@@ -58,7 +58,7 @@ def write_pools(
 
 
 def make_readable_directory(path: Path) -> None:
-    """Make a directory that Caddy's user can read."""
+    """Create a directory unless it exists, and set mode 755 so that Caddy's user can read it."""
     path.mkdir(exist_ok=True)
     path.chmod(0o755)
 
@@ -96,6 +96,7 @@ def _write_pool(directory: Path, pool: UpstreamPool) -> None:
 
 
 def _remove_others(directory: Path, keep_names: Collection[str]) -> None:
+    """Delete the directory's entries whose names are not in `keep_names`."""
     for path in directory.iterdir():
         if path.name not in keep_names:
             path.unlink()

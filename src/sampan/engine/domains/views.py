@@ -57,7 +57,10 @@ def describe_site(
     certificate: CertificateState,
     error: str,
 ) -> list[DomainView]:
-    """Return a site's rows; `error` overrides certificate and route errors. Blocks."""
+    """Return a site's rows; `error` overrides certificate and route errors. Blocks.
+
+    There is one row for each route, or a single row for a site without routes, such as a redirect.
+    """
     files = site.files or SiteFiles()
     row = DomainView(
         name,

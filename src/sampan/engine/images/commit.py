@@ -53,7 +53,11 @@ class ContainerCommit(StoreUser, kw_only=True):
     def _commit(
         self, container: Container, request: CommitRequest, config: ImageRunConfig
     ) -> Image:
-        """Store the writable layer, without mount placeholders, as a new image. Blocks."""
+        """Store the writable layer, without mount placeholders, as a new image. Blocks.
+
+        The image has the parent's platform and one more history entry. Raises NotFound if the
+        container or its image is removed meanwhile.
+        """
         upper = self.snapshots.get_upper_dir(container.id)
         placeholders = find_placeholders(upper, self.snapshots.list_lower_dirs(container.id))
         parent = self.images.get(container.image_id)

@@ -147,7 +147,10 @@ class ImageInspector(StoreUser, kw_only=True):
         return self._add_ids(image, steps[::-1])
 
     def _add_ids(self, image: Image, steps: list[HistoryItem]) -> list[HistoryItem]:
-        """Add ids and tags to the steps that have a local image: the image and its parents."""
+        """Add ids and tags to the steps that have a local image: the image and its parents.
+
+        `steps` are newest first; the first gets the image, and each further step the next parent.
+        """
         history: list[HistoryItem] = []
         current: Image | None = image
         for step in steps:

@@ -104,7 +104,10 @@ class ImageListing(StoreUser, kw_only=True):
         ]
 
     def _list(self, all_: bool, filters: Filters) -> tuple[Summaries, ListedImages]:
-        """Return the matching images' summaries and records; `all_` adds intermediate ones."""
+        """Return the matching images' summaries and records; `all_` adds intermediate ones.
+
+        Secondary platforms get no row of their own, and are attached to their image's record.
+        """
         matches = compile_filters(self.images, filters)
         names = self.images.list_all_tags(), self.images.list_all_digests()
         if filters.get("reference") or not filters.get_boolean("dangling", default=True):

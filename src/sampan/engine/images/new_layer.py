@@ -25,7 +25,8 @@ async def open_layer_ingest(
 ) -> AsyncIterator[LayerIngest]:
     """Yield a LayerIngest to async code; discard it, stage included, if the block fails.
 
-    After a cancellation or a broken connection the bytes of a `resume` blob are kept.
+    After a cancellation or a broken connection the bytes of a `resume` blob are kept. `resume` is
+    the blob's digest and size.
     """
     ingests: list[LayerIngest] = []
     workers = stores.workers
@@ -57,6 +58,7 @@ class _IngestWriter:
 
 
 def _copy(ingest: LayerIngest, source: BlockingSource) -> None:
+    """Write all of `source` to the ingest, in chunks. Blocks."""
     while chunk := source.read(CHUNK):
         ingest.write(chunk)
 

@@ -109,6 +109,7 @@ class ProgressQueue:
         self._changed.set()
 
     def close(self) -> None:
+        """Let `items` finish once the queued messages have been yielded."""
         self._is_closed = True
         self._changed.set()
 
@@ -134,7 +135,10 @@ class ProgressThrottle:
         self._last_sent: dict[tuple[str, str], float] = {}
 
     def show(self, text: str, row: str, current: int, total: int) -> None:
-        """Report a row's progress bar, unless one was sent just now and it isn't full."""
+        """Report a row's progress bar, at most once per `BAR_INTERVAL_S` for each text and row.
+
+        A full bar is always reported.
+        """
         now = self._clock()
         last = self._last_sent.get((text, row))
         if last is None or now - last >= BAR_INTERVAL_S or current == total:

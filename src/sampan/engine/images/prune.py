@@ -31,8 +31,9 @@ class ImagePruner(StoreUser, kw_only=True):
     async def prune(self, filters: Filters | None = None) -> ImagesPruned:
         """Remove matching unused images, collect garbage and publish the "prune" event.
 
-        Only untagged images match, unless `dangling=false`. Parents that become unused go too.
-        Skips retained images and images with conflicts. Raises InvalidArgument for a bad filter.
+        Only untagged images match, unless `dangling=false`. Parents that become unused are removed
+        too. Skips retained images and images with conflicts. Raises InvalidArgument for a bad
+        filter.
         """
         filters = filters or Filters()
         filters.check_keys(FILTERS)

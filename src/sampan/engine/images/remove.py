@@ -192,7 +192,10 @@ class ImageRemover(StoreUser, kw_only=True):
     async def _delete_unnamed(
         self, images: Sequence[Image], removal: RemovalReport, *, force: bool
     ) -> None:
-        """Delete the other platforms of a removed image, unless they still have a name."""
+        """Delete the other platforms of a removed image, unless they still have a name.
+
+        Parents are retained, and a conflict is not an error. Adds to `removal`.
+        """
         for image in images:
             if not await self.workers.run(self.images.root_manifests.list_tags, image.id):
                 await self._delete(image, removal, force=force, no_prune=True, quiet=True)
@@ -228,7 +231,8 @@ class ImageRemover(StoreUser, kw_only=True):
     ) -> None:
         """Remove the image's names and delete it, then its unnamed parents unless `no_prune`.
 
-        Raises ImageInUse for a conflict. With `quiet`, the image is only released instead.
+        Raises ImageInUse for a conflict. With `quiet`, a conflict raises nothing: the image is
+        retained, and only passed to `ImageStore.release`.
         """
         names = await self._list_names(image)
         try:
@@ -335,7 +339,10 @@ class ImageRemover(StoreUser, kw_only=True):
             raise ImageInUse(image=image.id, hard=True, reason="image has dependent child images")
 
     def _check_containers(self, image: Digest, *, hard_only: bool) -> None:
-        """Raise if a running container uses the image, or a stopped one unless `hard_only`."""
+        """Raise if a running container uses the image, or a stopped one unless `hard_only`.
+
+        The error is ImageInUse, which is hard for a running container.
+        """
         users = self.users.list_users(image)
         if user := _find_user(users, running=True):
             raise _make_conflict(image, user, hard=True)

@@ -24,7 +24,7 @@ class Tagger:
     async def apply_tag(
         self, image: Image, reference: Reference, *, top: Digest | None = None
     ) -> Image | None:
-        """Point `reference` at an image and its `top`, and publish the "tag" event.
+        """Point `reference` at an image and its root manifest `top`, and publish "tag".
 
         Returns the image that previously had the name, if any.
         """

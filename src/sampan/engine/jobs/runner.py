@@ -113,7 +113,8 @@ class JobRunner:
     async def begin_run(self, *, reschedule: bool = False) -> JobRun:
         """Commit a new manual run; with `reschedule`, it replaces the next scheduled run.
 
-        Raises Conflict if the job is running or being removed.
+        Returns the pending run without waiting for it. Raises Conflict if the job is running or
+        being removed.
         """
         async with self._lock:
             if self.is_running or self.record.removal:
@@ -157,7 +158,7 @@ class JobRunner:
         return True
 
     async def _commit_ending(self, ending: str) -> str:
-        """Commit how the current run ends, unless already decided; return its ID, or "" if idle."""
+        """Commit the run's final state, unless already decided; return its ID, or "" if idle."""
         async with self._lock:
             if self.is_running and not self.record.ending:
                 await self._commit(replace(self.record, ending=ending))
@@ -166,7 +167,7 @@ class JobRunner:
     async def _commit_new_run(self, cause: RunCause, due_ns: int) -> None:
         """Commit a pending run with the next iteration number; `due_ns` is the next due time.
 
-        Clears the previous run's ending. The caller holds the lock.
+        Clears the previous run's final state. The caller holds the lock.
         """
         run = JobRun(
             id=random_id(),
@@ -235,7 +236,10 @@ class JobRunner:
         await self._sleep(due_ns - now_ns if due_ns > now_ns else CLOCK_CHECK_NS)
 
     def _correct_due(self, now_ns: int) -> int:
-        """Return the next due time, corrected if it was planned while the clock was ahead."""
+        """Return the next due time, corrected if it was planned while the clock was ahead.
+
+        A due time that a manual run with `reschedule` has postponed is not corrected.
+        """
         due_ns = self.job.next_fire_at_nano
         cause = self.run.trigger
         is_manual = cause and not cause.scheduled_at_nano and cause.fired_at_nano <= now_ns
@@ -304,8 +308,8 @@ class JobRunner:
     async def _watch(self) -> None:
         """Act on the state of the run's container: record its exit, stop it, or wait.
 
-        A removed container fails the run. An expired timeout is committed as the ending, and any
-        ending stops the container. While waiting, reports a run that delays the next one.
+        A removed container fails the run. An expired timeout is committed as the final state, and
+        any final state stops the container. While waiting, reports a run that delays the next one.
         """
         deps = self._deps
         identifier = ContainerId(self.run.container_id)
@@ -337,7 +341,7 @@ class JobRunner:
             await self._sleep(sleep_ns, deps.live.wait_for_exit(identifier))
 
     async def _commit_outcome(self, ending: str, finished_ns: int = 0, **outcome: Any) -> None:
-        """Commit the run's finish time (0: now) and `outcome`; an earlier ending takes precedence.
+        """Commit the run's finish time (0: now) and `outcome`; an earlier final state wins.
 
         The run's container is then no longer needed.
         """
@@ -371,7 +375,10 @@ class JobRunner:
         log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=ending))
 
     def _report_overrun(self) -> None:
-        """Report to the recorder, once, that the run in flight keeps the next one from starting."""
+        """Report to the recorder, once, that the run in flight keeps the next one from starting.
+
+        Reports only once the next run is more than `OVERRUN_GRACE_NS` overdue.
+        """
         now_ns = self._deps.clock.now_ns()
         if (
             0 < self.job.next_fire_at_nano < now_ns - OVERRUN_GRACE_NS
@@ -390,7 +397,10 @@ class JobRunner:
         self._deps.events.record_note("job", action, self.job.name, None, **attributes)
 
     def _report_outcome(self, ending: str) -> None:
-        """Report success or failure to the recorder; a cancelled run is not reported."""
+        """Report success or failure to the recorder; a cancelled run is not reported.
+
+        A success closes the job's problem. A failure opens it, with the error or the exit status.
+        """
         run = self.run
         attributes = {"error": run.error}
         if ending == jobs.TIMED_OUT:

@@ -245,7 +245,8 @@ class JobService:
     ) -> tuple[JobRunner, bool]:
         """Return the job with this name and spec, creating it if needed, and whether it is new.
 
-        Raises AlreadyExists if the spec differs, Conflict during a removal, and InvalidArgument.
+        A new job is stored and its runner started. `is_restored` skips the features' checks. Raises
+        AlreadyExists if the spec differs, Conflict during a removal, and InvalidArgument.
         """
         deps = self._deps
         name = check_name(name)

@@ -23,7 +23,7 @@ MAX_RETAINED_HISTORIES = 1000  # of removed jobs: each `compose run` of a job le
 class JobRecord(Message):
     """A job, and the decisions about it that the next daemon must carry out.
 
-    `ending` is the state in which the run in flight will end. `removal`, once the job is to be
+    `ending` is the final state that the current run will get. `removal`, once the job is to be
     removed, says what becomes of its runs.
     """
 

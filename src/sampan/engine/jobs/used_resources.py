@@ -23,5 +23,6 @@ def list_job_networks(store: JobStore) -> set[str]:
 
 
 def _list_jobs(store: JobStore) -> list[JobDefinition]:
+    """Return the name and spec of each stored job that has a spec. Blocks."""
     jobs = [record.job for record in store.load()]
     return [JobDefinition(Name=job.name, Spec=job.spec) for job in jobs if job.spec]

@@ -124,7 +124,10 @@ def select_probes(routes: Sequence[CheckedRoute], baseline: Collection[str]) -> 
 async def check_readiness(
     target: ProbeTarget, requirements: ReadinessRequirements, workers: Workers
 ) -> Readiness:
-    """Check a running container's ports, health status and HTTP responses, in this order."""
+    """Check a running container's ports, health status and HTTP responses, in this order.
+
+    Returns the first result that is not ready, or else the last result.
+    """
     listeners = await workers.run(list_tcp_listeners, target.pid)
     result = evaluate_listeners(target, requirements, listeners)
     for route in requirements.probes:

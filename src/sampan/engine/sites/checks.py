@@ -91,6 +91,7 @@ class SiteProbeResult(Struct, frozen=True):
 
 
 def list_checked_routes(container: Container) -> list[CheckedRoute]:
+    """Return the container's routes with its label `org.sampan.domain.check` applied."""
     return add_checks(list_routes(container), container.control_labels)
 
 
@@ -115,7 +116,10 @@ def add_checks(routes: Sequence[DomainRoute], labels: Mapping[str, str]) -> list
 
 
 async def probe_proxy(name: str, path: str | None, timeout_s: float) -> SiteProbeResult:
-    """Probe a domain through Caddy; without a path, only fetch its certificate."""
+    """Probe a domain through Caddy; without a path, only fetch its certificate.
+
+    Connects with TLS to port 443 on loopback. Failures are in the result.
+    """
     connection = socket.socket()
     return await _send_probe(
         connection, (_LOOPBACK, WEB_PORTS[1]), name, path, timeout_s, is_https=True
@@ -125,7 +129,10 @@ async def probe_proxy(name: str, path: str | None, timeout_s: float) -> SiteProb
 async def probe_upstream(
     container: Container, route: CheckedRoute, path: str, timeout_s: float
 ) -> SiteProbeResult:
-    """Probe a container at Caddy's upstream address. Only plain HTTP routes are reachable."""
+    """Probe a container at Caddy's upstream address. Only plain HTTP routes are reachable.
+
+    For any other route, or without an upstream, the result is the failure "can't be reached".
+    """
     for served in list_routes(container):
         if (served.name, served.path, served.protocol) == (route.name, route.path, "http"):
             host, _, port = find_upstream(container, served).partition(":")

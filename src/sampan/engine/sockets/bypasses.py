@@ -50,7 +50,7 @@ class BypassCheckInput(Struct, frozen=True, kw_only=True):
     """A container's own labels and mounts, and the containers with which it shares something."""
 
     labels: Mapping[str, str]
-    stray: str  # where the label was written by mistake, or ""
+    stray: str  # the setting that contains the label by mistake, or ""
     host: HostSettings
     plans: Sequence[MountPlan]
     own_destinations: frozenset[str]  # destinations of the mounts that it didn't inherit

@@ -70,7 +70,9 @@ class ContainerSockets(ContainerFeature, kw_only=True):
     async def acquire(self, container: Container, run: RunEnvironment) -> RunEnvironment:
         """Open a restricted socket, and return `run` with it mounted instead of the full socket.
 
-        Does nothing without the label. Raises InvalidArgument and SystemFailed.
+        Does nothing without the label, and opens no socket if the container mounts none. First
+        repeats the checks of the label, the mounts and the bypasses. Raises InvalidArgument and
+        SystemFailed.
         """
         if SOCKET not in container.control_labels:
             return run

@@ -171,7 +171,11 @@ class SocketExemptions(ContainerOperation, kw_only=True):
     async def _find_compose_bypasses(
         self, container: Container, plans: Sequence[MountPlan]
     ) -> list[SocketBypass]:
-        """Return a bypass for a label that only the Compose files have. Raises TimeoutError."""
+        """Return a bypass for a label that only the Compose files have. Raises TimeoutError.
+
+        Returns [] without reading them if the container has the label or a misplaced one, has no
+        bind mount, or names no Compose files.
+        """
         labels = container.control_labels
         binds = [plan.point for plan in plans if plan.point.type == "bind"]
         if SOCKET in labels or MISPLACED in labels or not (binds and _CONFIG_FILES_LABEL in labels):
@@ -186,7 +190,10 @@ class SocketExemptions(ContainerOperation, kw_only=True):
     def _find_misplaced_label(
         self, binds: Sequence[MountPoint], files: Sequence[str], service: str
     ) -> str:
-        """Return where the Compose files misplace the label, which Compose doesn't send. Blocks."""
+        """Return where the Compose files misplace the label, which Compose doesn't send.
+
+        Blocks. Returns "" if they don't, or if none of `binds` is an engine socket.
+        """
         return self.read_misplaced(files, service) if select_sockets(binds, self._sockets) else ""
 
     async def _find_bypasses(

@@ -50,7 +50,7 @@ class HostSockets:
     async def load(self) -> None:
         """Open the stored sockets that aren't open yet: at startup, and after a restore.
 
-        Logs and skips a socket that can't be opened.
+        A socket that can't be opened is logged, and remains listed.
         """
         async with self._lock:
             for spec in await self._workers.run(self._read):
@@ -62,7 +62,7 @@ class HostSockets:
                         log.warning(fields("socket.not_opened", name=spec.Name, reason=error))
 
     def _read(self) -> list[HostSocket]:
-        """Return the stored sockets. A corrupt file is logged and treated as empty."""
+        """Return the stored sockets. A missing or corrupt (logged) file counts as empty."""
         try:
             return msgspec.json.decode(self._file.read_bytes(), type=list[HostSocket])
         except FileNotFoundError:

@@ -22,7 +22,8 @@ class TrashKeeper(ContainerOperation, kw_only=True):
     ) -> bool:
         """Run `commit` to remove a container; return whether the trash has kept the container.
 
-        It keeps none whose removal is final, whose kind is not trashed, or that Compose abandoned.
+        The trash doesn't keep a container whose removal is final, whose kind is not trashed, or
+        that Compose abandoned. It keeps nothing while it is disabled or the disk is full.
         """
         images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
         labels = container.control_labels

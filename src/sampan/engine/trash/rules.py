@@ -135,8 +135,10 @@ def list_evictable(
 ) -> list[TrashEntry]:
     """Return the entries that were removed before `since_ns`, or that exceed the limits.
 
-    `sizes` are the entries' own sizes, and `images` the sizes of their pruned images' parts. An
-    entry isn't evicted for its own size if it is in the last burst or alone exceeds `max_bytes`.
+    The result is newest first, and the oldest entries are evicted first. The limits are `max_bytes`
+    and `MAX_ENTRIES_PER_KIND`. `sizes` are the entries' own sizes, and `images` the sizes of their
+    pruned images' parts. An entry isn't evicted for its own size if it is in the last burst or
+    alone exceeds `max_bytes`.
     """
     protected = {entry.id for entry in list_last_burst(entries)}
     counts: Counter[tuple[str, bool]] = Counter()

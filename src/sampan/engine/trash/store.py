@@ -112,7 +112,11 @@ class Trash(Collaborator, kw_only=True):
         self.adjust_for_clock_step()
 
     def adjust_for_clock_step(self) -> None:
-        """Shift the removal times after a wall-clock step, preserving ages; clamp future times."""
+        """Shift the removal times after a wall-clock step, preserving ages; clamp future times.
+
+        Steps under 10 s are ignored, and reserved entries are skipped. If the new times can't be
+        stored, they apply in memory only.
+        """
         with self._clock_lock:
             now_ns = gotime.now_ns()
             booted_ns = now_ns - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
@@ -366,7 +370,10 @@ class Removable(Protocol):
 def plan_entry(
     kind: str, identifier: str, removed: Removable, labels: Mapping[str, str], **extra: Any
 ) -> TrashEntry | None:
-    """Return the entry for an object that is being removed; None if the removal is final."""
+    """Return the entry for an object that is being removed; None if the removal is final.
+
+    The removal time is now. `extra` sets further fields of the entry.
+    """
     if not (client := rules.find_client(labels)):
         return None
     return TrashEntry(

@@ -173,7 +173,10 @@ class TrashSweeper(StoreUser, kw_only=True):
                     self.images.pruned.retain(image, others.get(image, ()))
 
     def restore_images(self, entry: TrashEntry) -> None:
-        """Restore the pruned images that a container in the trash needs."""
+        """Restore the pruned images that a container in the trash needs.
+
+        The trash then no longer retains those images.
+        """
         with self._images_lock, self.leases.hold() as lease:
             for key, pruned in self.images.pruned.read_all().items():
                 if not pruned.image_ids.isdisjoint(entry.images):

@@ -182,9 +182,9 @@ class TrashService(ContainerOperation, kw_only=True):
     ) -> TrashReport:
         """Restore entries with their missing volumes and networks.
 
-        Raises NameTakenAgain. Only the newest entry of each kind and name is restored. The report
-        also lists the restored containers that are running, and the projects whose jobs were
-        removed.
+        If a name is taken, moves its holder aside with `replacing`, and otherwise raises
+        NameTakenAgain. Only the newest entry of each kind and name is restored. The report also
+        lists the restored containers that are running, and the projects whose jobs were removed.
         """
         # Among entries with the same name, keep the newest.
         requested = list({(entry.kind, entry.name): entry for entry in requested}.values())
@@ -339,6 +339,7 @@ class TrashService(ContainerOperation, kw_only=True):
         )
 
     async def _find_network(self, name: str) -> LocalNetwork | None:
+        """Return the local network with exactly this name, or None."""
         return next(
             (network for network in await self.networks.service.list() if network.name == name),
             None,
@@ -352,6 +353,7 @@ class TrashService(ContainerOperation, kw_only=True):
         )
 
     async def _read_record(self, entry: TrashEntry) -> Container | LocalVolume | LocalNetwork:
+        """Read and decode the record of an entry's removed object. Raises NotFound."""
         body = await self.workers.run(self.trash.read_record, entry)
         if entry.kind == VOLUME:
             return msgspec.json.decode(

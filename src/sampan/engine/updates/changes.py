@@ -82,7 +82,10 @@ def has_effect(change: ProjectChange) -> bool:
 
 
 def is_release(change: ProjectChange) -> bool:
-    """Return whether a change made a release. An automatic rollback only returns to one."""
+    """Return whether a change made a release. An automatic rollback only returns to one.
+
+    A change without a state, from an older version, counts unless it has failures.
+    """
     if change.State is ChangeState.UNKNOWN:
         return not change.Failed
     is_automatic_rollback = change.Rollback is not None and change.Rollback.IsAutomatic
@@ -150,7 +153,9 @@ def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
     """Return whether a change continues on the data that a failed change left.
 
     That is a prompt attempt at the same version, or any version after a migration. A rollback of
-    the later change's data then reverts to the snapshots of the failed change.
+    the later change's data then reverts to the snapshots of the failed change. Never true if the
+    failed change's data was reverted, or if `later` is a rollback. A later change counts only
+    within `RETRY_WINDOW_S`, unless the failed change was cancelled after a migration.
     """
     if failed.DataReturned or later.Command == ROLLBACK:
         return False

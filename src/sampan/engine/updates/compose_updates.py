@@ -123,7 +123,11 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         return old
 
     def explain_ineligibility(self, old: Container, request: CreateRequest) -> str:
-        """Return why the container must be recreated as Docker would; "" if it can be updated."""
+        """Return why the container must be recreated as Docker would; "" if it can be updated.
+
+        The reasons are that other containers share its namespaces or volumes, that the containers
+        it shares them with change, and that replicas write to one volume without `share-volumes`.
+        """
         others = [other for other in self.registry.list() if other.id != old.id]
         if any(_list_shared(other.host) & {old.id, old.name} for other in others):
             return "other containers share its namespaces or volumes"
@@ -215,7 +219,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     async def _handle_stage(
         self, update: WaitingUpdate, stage: str, container: Container, _detail: str
     ) -> None:
-        """Hold the update at "created" until Compose's start; settle it at "switched".
+        """Hold the update at "created" until Compose's start; finish it at "switched".
 
         Raises Conflict if no start comes, and remembers a pending successor as dropped. If Compose
         is attached, recreates the container instead and raises Conflict to abort the update.
@@ -237,7 +241,11 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
             self._finish(update)
 
     async def _record_dropped(self, update: WaitingUpdate, new: Container) -> None:
-        """Keep what is needed to create the successor again, before the undo removes it."""
+        """Keep what is needed to create the successor again, before the undo removes it.
+
+        Stores its image ID and injected files in the options, and adds the update to `dropped`
+        unless it was cancelled.
+        """
         # Some Compose versions copy secrets into a container when they create it.
         files = await self.workers.run(injected.read_files, self.paths.home(new.id))
         update.options = replace(update.options, image_id=new.image_id, files=files)
@@ -247,7 +255,8 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     async def renew_if_dropped(self, reference: str) -> str:
         """Create a successor again if it was dropped before its start, and return its current id.
 
-        Any other id or name is returned unchanged. Raises the errors of a creation.
+        Any other id or name is returned unchanged. The old ID becomes an alias of the new
+        successor. Raises the errors of a creation.
         """
         # An update still waits for a moment after its successor was removed.
         by_successor = {update.new.id: update for update in self.waiting.values() if update.new}
@@ -306,7 +315,11 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         await self.renamer.rename(created.id, old.name)
 
     async def _await_start(self, update: WaitingUpdate, new: Container) -> None:
-        """Hold the update until Compose's start. Raises Conflict if that will not come."""
+        """Hold the update until Compose's start.
+
+        Raises UpdateCancelled if the update is cancelled, and Conflict after `IDLE_TIMEOUT_S`
+        without a Compose call, or after `MAX_WAIT_S`.
+        """
         deadline_s = time.monotonic() + MAX_WAIT_S
         while not update.started.is_set():
             check_not_cancelled(new.id, self.registry)

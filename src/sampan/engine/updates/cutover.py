@@ -96,7 +96,11 @@ def _map_endpoints(container: Container) -> EndpointsById:
 
 
 def _plan_successor_endpoints(old: Container, new: Container) -> EndpointsById:
-    """Return the new container's endpoints with all their names, and the old one's addresses."""
+    """Return the new container's endpoints with all their names, and the old one's addresses.
+
+    In each shared network, the old container's service address becomes the new endpoint's virtual
+    address.
+    """
     old_by_network = {endpoint.network_id: endpoint for endpoint in _map_endpoints(old).values()}
     planned = {}
     for membership in new.networks.values():

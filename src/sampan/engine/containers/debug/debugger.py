@@ -66,6 +66,7 @@ class Debugger(ContainerOperation, kw_only=True):
         """Start a command, by default a shell. When the block ends, kill it and remove the tools.
 
         Raises NoSuchContainer, Conflict if the target is paused, and Unsupported without BusyBox.
+        The tools' container is a sidecar if the target runs, and otherwise a copy of the target.
         """
         target = await self.live.starts.get_after_start(self.registry, name_or_id)
         cleanup = AsyncExitStack()
@@ -96,7 +97,8 @@ class Debugger(ContainerOperation, kw_only=True):
         """Start the temporary container and the exec; push their removal on `cleanup`.
 
         The tools are appended to the command's PATH. For a stopped target, its writable layer is
-        copied first. Raises SystemFailed if the copy or the tools cannot be written.
+        copied first. Raises SystemFailed if the copy or the tools cannot be written, and
+        NoSuchContainer if the target is removed meanwhile.
         """
         toolbox = await self.workers.run(load_toolbox)
         name = _NAME_PREFIX + shorten_id(random_id())
@@ -138,7 +140,10 @@ class Debugger(ContainerOperation, kw_only=True):
     async def _plan_sidecar(
         self, target: Container, request: CreateRequest, name: str
     ) -> PlannedContainer:
-        """Plan a container in the target's PID namespace, with its user and no capabilities."""
+        """Plan a container in the target's PID namespace, with its user and no capabilities.
+
+        The root file system is read-only. Raises InvalidArgument (unknown user) and NotRunning.
+        """
         user = await self.workers.run(lookup_user, target, request.User)
         host = replace(
             request.HostConfig,
@@ -154,7 +159,8 @@ class Debugger(ContainerOperation, kw_only=True):
     ) -> PlannedContainer:
         """Plan a copy of a stopped target, with its image layers and read-only mounts.
 
-        The plan's warnings say that this is a copy, and which mounts are left out.
+        The plan's warnings say that this is a copy, and which mounts are left out. The copy has the
+        target's environment, working directory, groups, tmpfs mounts and dropped capabilities.
         """
         host = replace(
             request.HostConfig,
@@ -235,7 +241,10 @@ def _plan_read_only_mounts(target: Container) -> tuple[list[MountPlan], list[str
 
 
 def _kill_tree(root_pid: int) -> None:
-    """Kill a process and its descendants. Only an exec with a terminal leads a process group."""
+    """Send SIGKILL to a process and its descendants, skipping those that have exited.
+
+    Walks /proc, because only an exec with a terminal leads a process group.
+    """
     pending = [root_pid]
     while pending:
         pid = pending.pop()

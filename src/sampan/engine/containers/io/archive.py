@@ -117,7 +117,9 @@ class Archives(ContainerOperation, kw_only=True):
         the files. Configs and secrets from Compose are also saved (injected.py).
 
         Raises NoSuchContainer, NoSuchPath, InvalidArgument (not a directory, invalid archive) and
-        Denied (read-only root file system or volume).
+        Denied (read-only root file system or volume). With `keep_directories`, a directory and a
+        file may not replace each other. The copy is recorded in the data claims, unless it injects
+        Compose files before the first start.
         """
         container = self.registry.get(name_or_id)
         await self.claims.admit(container)  # a revert or restore would discard the files
@@ -205,7 +207,10 @@ def _check_directory(root: Path, path: str, container: str) -> None:
 
 
 def _check_writable(container: Container, resolved: Path) -> None:
-    """Raise Denied for a path in a read-only mount or a read-only root file system."""
+    """Raise Denied for a path in a read-only mount or a read-only root file system.
+
+    If mounts contain the path, only the innermost mount counts.
+    """
     for mount in sorted(container.mounts, key=lambda mount: -len(mount.destination)):
         if resolved.is_relative_to(mount.destination):
             if not mount.rw:

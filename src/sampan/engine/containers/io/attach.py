@@ -88,7 +88,10 @@ class ContainerAttacher(ContainerOperation, kw_only=True):
     async def _wait_for_exit(
         self, identifier: ContainerId, exited: asyncio.Future[WaitOutcome]
     ) -> None:
-        """Wait until the run has ended or failed to start: clients then ask for the exit code."""
+        """Wait until the run has ended or failed to start: clients then ask for the exit code.
+
+        Returns immediately after the start if the container is stopped with an error.
+        """
         with suppress(StillStarting):
             await self.live.starts.wait_for_start(identifier)
         container = self.registry.find(identifier)

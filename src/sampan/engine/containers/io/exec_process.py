@@ -59,7 +59,10 @@ def make_process(
 
 
 def lookup_user(container: Container, user_spec: str) -> ProcessUser:
-    """Look a user up in the running container's files. Raises InvalidArgument, NotRunning."""
+    """Look a user up in the running container's files, adding the groups of `GroupAdd`.
+
+    Raises InvalidArgument for an unknown user, and NotRunning.
+    """
     root_fd = open_process_root(container.state.pid)
     if root_fd is None:
         raise NotRunning(container.id)

@@ -92,7 +92,8 @@ class Execs(ContainerOperation, kw_only=True):
 
         Waits for data claims and a start in progress. An exec that is never started expires. Raises
         NoSuchContainer, Conflict (stopped, paused or restarting) and InvalidArgument (no command,
-        unknown user or invalid detach keys).
+        unknown user or invalid detach keys). Also tells the container's task to prepare for an
+        exec.
         """
         container = await self._get_running(name_or_id)
         if not request.Cmd:
@@ -284,7 +285,8 @@ class Execs(ContainerOperation, kw_only=True):
         """Run a health probe; return its exit code and up to `max_output_bytes` of output.
 
         After `timeout_s`, kills the process and raises ProbeTimedOut. Also raises the errors of
-        `create` and `start`.
+        `create` and `start`. The output merges stdout and stderr. The start has its own timeout,
+        `PROBE_START_TIMEOUT_S`, and a process that starts later is killed in the background.
         """
         frames = Demultiplexer()
         output = bytearray()
@@ -347,8 +349,8 @@ class Execs(ContainerOperation, kw_only=True):
     async def resize(self, exec_id: str, *, rows: int, columns: int) -> None:
         """Set the size of an exec's terminal, after waiting for its start.
 
-        Raises NotFound if the exec has exited, NotRunning if its container has exited, and Internal
-        if the exec is not started within `RESIZE_TIMEOUT_S`.
+        Raises NoSuchExec, NotFound if the exec has exited or failed to start, NotRunning if its
+        container has exited, and Internal if the exec is not started within `RESIZE_TIMEOUT_S`.
         """
         execution = self._get(exec_id)
         self.live.get_task(execution.container_id)
@@ -369,7 +371,10 @@ class Execs(ContainerOperation, kw_only=True):
         return execution
 
     def _publish(self, execution: _Exec, action: str, **extra: str) -> None:
-        """Publish a container event with the `execID`, unless the container was removed."""
+        """Publish a container event with the `execID`, unless the container was removed.
+
+        `extra` adds attributes.
+        """
         self.publish(
             self.registry.find(execution.container_id), action, execID=execution.id, **extra
         )
@@ -388,7 +393,10 @@ def _choose_converter(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] 
 async def _kill_late_probe(
     execution: _Exec, start_task: "asyncio.Task[ProcessSession | None]"
 ) -> None:
-    """Kill a probe that timed out before its process existed, once it does."""
+    """Kill a probe that timed out before its process existed, once it does.
+
+    Also closes the session. A SampanError from the start or the kill is ignored.
+    """
     with suppress(SampanError):
         session = await start_task
         assert session is not None

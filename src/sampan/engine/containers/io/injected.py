@@ -35,7 +35,10 @@ def read_files(home: Path) -> list[InjectedFile]:
 
 
 def save_files(home: Path, files: Sequence[InjectedFile], *, may_add: bool = True) -> None:
-    """Save files atomically, replacing earlier versions; add new paths only if `may_add`."""
+    """Save files atomically, replacing earlier versions; add new paths only if `may_add`.
+
+    Other saved files are retained. If there is nothing to save, nothing is written.
+    """
     saved = {file.Path: file for file in read_files(home)}
     if changed := {file.Path: file for file in files if may_add or file.Path in saved}:
         write_atomic(home / _FILENAME, msgspec.json.encode(list((saved | changed).values())))
@@ -74,7 +77,10 @@ def detect_files(upper: Path, created_ns: int, started_ns: int) -> Iterator[Inje
     """Detect injected files in the writable layer of a container that has none saved.
 
     An injected file's mtime is a whole second, as in any archive, and is the time of the copy,
-    which preceded a start. The container's own files have fractional or older timestamps.
+    which preceded a start. The container's own files have fractional or older timestamps. The mtime
+    must be within five minutes of the container's creation or start, or of the file's ctime. Only
+    regular files up to `MAX_ARCHIVE_BYTES` count. Yields nothing on a file system without
+    sub-second timestamps.
     """
     if not upper.stat().st_ctime_ns % NANOS:  # this file system has no sub-second timestamps
         return

@@ -78,7 +78,8 @@ class ContainerLogs(ContainerOperation, kw_only=True):
     async def read_last(self, container: Container, count: int) -> list[JsonLogRecord]:
         """Return the last `count` records of the current or last run, truncating long lines.
 
-        After an error or a timeout, returns the records read so far, possibly none.
+        After an error or a timeout, returns the records read so far, possibly none. The records
+        have no attributes.
         """
         records: list[JsonLogRecord] = []
         state = container.state

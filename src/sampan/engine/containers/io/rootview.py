@@ -41,7 +41,8 @@ class RootViews(ContainerOperation, kw_only=True):
     async def open(self, container: Container, *, writing: bool = False) -> AsyncIterator[Path]:
         """Yield a host path that shows the container's files and mounts.
 
-        For a stopped container, mounts a temporary view during the block.
+        For a stopped container, mounts a temporary view during the block. That view includes hosts,
+        hostname and resolv.conf, unless `writing` is set.
         """
         root_fd = open_process_root(container.state.pid) if container.state.pid else None
         if root_fd is not None:

@@ -91,7 +91,7 @@ class BatchStarter(Collaborator, kw_only=True):
     async def _plan(
         self, requested: RequestedContainer, images: ImageLookupCache
     ) -> PlannedContainer:
-        """Plan the creation of one requested container; raise if its name is taken."""
+        """Plan one container. Raises ContainerNameTaken and the errors of `Creator.plan`."""
         holder = self.registry.find(requested.name)
         if holder is not None and holder.name == requested.name:
             raise ContainerNameTaken(requested.name, holder.id)
@@ -121,7 +121,11 @@ class _BatchRun:
         self._may_create = self._may_start = True  # until something has failed
 
     async def create_and_start(self, planned: Sequence[PlannedContainer]) -> None:
-        """Create the containers in growing batches, and start each as soon as it may."""
+        """Create the containers in growing batches, and start each as soon as it may.
+
+        Returns when all starts have finished. After a failed creation, no further batch is created.
+        Failures are queued in `events`, not raised.
+        """
         offset = 0
         async with TaskGroup() as starts:
             while offset < len(planned) and self._may_create:
@@ -157,7 +161,7 @@ class _BatchRun:
             starts.create_task(self._start_when_ready(member, container.id))
 
     def _fail(self, requested: RequestedContainer, error: Exception) -> None:
-        """Report a failure and stop all further starts."""
+        """Queue a failure event, stop all further starts, and wake the waiting tasks."""
         self._may_start = False
         self.events.put_nowait(BatchEvent(requested.name, failure=error))
         for started in self._started.values():

@@ -121,7 +121,8 @@ class NetworkConnector(ContainerOperation, kw_only=True):
     ) -> tuple[NetworkMembership, Container]:
         """Join a running container to a network, publish its ports if none are, and commit.
 
-        Returns the membership and the updated record. A failure undoes the join.
+        Returns the membership and the updated record. A failure undoes the join. After the commit,
+        the pending endpoint marker is cleared.
         """
         endpoint = await self.service.join(container.id, container.name, request, is_running=True)
         joined = replace(attachment, endpoint=endpoint)
@@ -150,8 +151,9 @@ class NetworkConnector(ContainerOperation, kw_only=True):
         """Disconnect a container from a network; publish `disconnect` if it had an endpoint.
 
         A stopped container can also leave a removed network, so that it can start again; a running
-        container needs `force` for that. Raises NotFound, ContainerNotConnected, and
-        InvalidArgument for the host network of a running container.
+        container needs `force` for that. For a running container, also updates its /etc files.
+        Raises NotFound, ContainerNotConnected, and InvalidArgument for the host network of a
+        running container.
         """
         network = await find_network(self.service, network_ref)
         container = self.registry.find(container_ref)
@@ -220,7 +222,7 @@ def _check_modes(container: Container, network: LocalNetwork) -> None:
 
 
 def _has_no_settings(requested: EndpointSettings) -> bool:
-    """Return whether the endpoint settings name no alias, link, option or address."""
+    """Return whether the settings have no alias, link, option, address or gateway priority."""
     ipam = requested.IPAMConfig
     options = (
         requested.Aliases,

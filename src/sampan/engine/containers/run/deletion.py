@@ -61,7 +61,9 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
     async def delete_record(self, container: Container, *, volumes: bool) -> None:
         """Disown the volumes to retain, and delete the container's record: the commit point.
 
-        If that fails, marks the container dead, notifies its waiters and re-raises.
+        If that fails, marks the container dead, notifies its waiters and re-raises. The container
+        is first marked as removing, in memory. `volumes` means that its unshared anonymous volumes
+        will be removed.
         """
         await self.registry.update_in_memory(container.id, record.mark_removing)
         try:
@@ -91,9 +93,9 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
     async def delete_files(
         self, container: Container, *, volumes: bool, is_trashed: bool = False
     ) -> None:
-        """Delete a removed container's links, snapshot, home and, with `volumes`, its volumes.
+        """Delete a removed container's links, snapshot, directory and, with `volumes`, its volumes.
 
-        With `is_trashed`, the root is only unmounted; the snapshot and home remain for the trash.
+        With `is_trashed`, the root is only unmounted; the trash retains the snapshot and directory.
         """
         await self._remove_links_to(container.id)
         await (self.rootfs.force_unmount if is_trashed else self.rootfs.remove)(container.id)

@@ -65,7 +65,9 @@ class ExitHandler(ContainerOperation, kw_only=True):
 
         `is_recorded` is False if no monitor has recorded the exit, as after a reboot.
 
-        Takes the lifecycle lock, publishes `die`, notifies waiters and applies AutoRemove.
+        Takes the lifecycle lock, publishes `die`, notifies waiters and applies AutoRemove. Also
+        stops the health probes, diagnoses an unexpected failure, and reports the exit to the
+        recorder. The caller schedules the restart.
         """
         async with self.registry.lock(identifier):
             previous = self.registry.get(identifier)

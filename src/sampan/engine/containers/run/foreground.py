@@ -32,7 +32,11 @@ class AttachedRun(Struct, frozen=True):
     _exit: asyncio.Future[WaitOutcome]  # has the diagnosis, which the outcome of a removal does not
 
     async def start(self) -> None:
-        """Start the container; if that fails and it has `--rm`, wait for its removal first."""
+        """Start the container.
+
+        If the start fails, re-raises the error; with `--rm`, only after the container has been
+        removed.
+        """
         try:
             await self._starter.start(self.created.id)
         except Exception:
@@ -70,7 +74,11 @@ class ForegroundRunner(Collaborator, kw_only=True):
         platform: str | None = None,
         recursive_read_only: bool = True,
     ) -> AttachedRun:
-        """Create a container and attach to it. The caller starts and closes the result."""
+        """Create a container and attach to it. The caller starts and closes the result.
+
+        If `options` selects no stream, nothing is attached. The wait for the exit, or with `--rm`
+        for the removal, is registered before the start.
+        """
         created = await self.creator.create(
             request, name=name, platform=platform, recursive_read_only=recursive_read_only
         )

@@ -68,7 +68,10 @@ class HealthChecks(ContainerOperation, kw_only=True):
             self._eager_ids.discard(container.id)
 
     def watch(self, container: Container) -> None:
-        """Start or restart the container's probe loop, if it has a health check."""
+        """Start or restart the container's probe loop, if it has a health check.
+
+        A previous loop is always cancelled. No loop starts if the record has no health state.
+        """
         probe = rules.make_probe(container.config.Healthcheck, container.config.Shell)
         self.stop(container.id)
         if probe is not None and container.state.health is not None:
@@ -85,7 +88,11 @@ class HealthChecks(ContainerOperation, kw_only=True):
     async def _probe_forever(
         self, container_id: ContainerId, started_ns: int, probe: rules.Probe
     ) -> None:
-        """Probe until the run ends, skipping pauses and ignoring failures during a freeze."""
+        """Sleep, probe and record the result, until the run ends or the container is removed.
+
+        No probe runs while the container is paused or frozen. A failure that overlaps a freeze is
+        discarded. Eager probes count as within the start period.
+        """
         start_monotonic_ns = time.monotonic_ns() - max(0, gotime.now_ns() - started_ns)
         while True:
             container = self.registry.find(container_id)
@@ -167,7 +174,8 @@ class HealthChecks(ContainerOperation, kw_only=True):
     def _react(self, container: Container) -> None:
         """Log and spawn the kill, restart or stop that the unhealthy container's label selects.
 
-        Do nothing if a reaction is in progress, or if an update hides the container.
+        Do nothing if a reaction is in progress, or if an update hides the container. Without the
+        label, the reaction is `none`.
         """
         reaction = container.control_labels.get(HEALTH_ON_FAILURE, "none")
         if reaction == "none" or container.succession or container.id in self._reacting:

@@ -48,6 +48,7 @@ def make_probe(config: HealthConfig | None, shell: Sequence[str] | None) -> Prob
     """Return the probe of a health configuration; None for none, `NONE` or an unknown kind.
 
     An image's values are not validated, so durations below the minimum become the defaults.
+    `CMD-SHELL` runs with `shell`, by default `/bin/sh -c`.
     """
     if config is None or not config.Test or config.Test[0] == "NONE":
         return None
@@ -89,7 +90,8 @@ def apply_result(health: Health, result: HealthResult, probe: Probe, *, age_ns: 
     """Return the health after the result of a probe that began when the run was `age_ns` old.
 
     The log keeps the last five results. A failure while `starting` in the start period does not
-    count toward the streak.
+    count toward the streak. A success makes the status `healthy` and resets the streak; `retries`
+    failures in a row make it `unhealthy`.
     """
     log = (*health.log, result)[-MAX_RESULTS:]
     if result.exit_code == 0:

@@ -6,7 +6,7 @@ none            a sandbox of its own
 host            the host's
 container:<x>   that of x's process
 
-Which networks a container is in was decided when it was created (`network_plan`).
+A container's networks are chosen when it is created (`network_plan`).
 """
 
 import logging
@@ -93,7 +93,8 @@ class Networking(ContainerOperation, kw_only=True):
         """Create the sandbox, join every network and publish the ports; undo all on failure.
 
         Publishes `connect` events. In `container:` mode, only returns the target's namespace, and
-        raises NotFound or Conflict if the target is missing or not running.
+        raises NotFound or Conflict if the target is missing or not running. Raises Conflict if the
+        target is the container itself.
         """
         name = parse_container_mode(container.host.NetworkMode)
         if name is not None:
@@ -240,7 +241,7 @@ class Networking(ContainerOperation, kw_only=True):
                 self.publish_event("disconnect", container, attachment)
 
     async def finish_restore(self) -> None:
-        """Reopen the running containers' links, and remove the leftovers of all others."""
+        """Restore running containers' link rules, and remove network state that none adopted."""
         for container in self.registry.list_all() if self.service.needs_link_rules else ():
             if container.state.pid and container.links:
                 await self._allow_links(container)
@@ -267,7 +268,11 @@ class Networking(ContainerOperation, kw_only=True):
     def publish_event(
         self, action: str, container: Container, attachment: NetworkMembership
     ) -> None:
-        """Publish the `network` event of a container's connection or disconnection."""
+        """Publish the `network` event of a container's connection or disconnection.
+
+        The attributes are `container`, `name` and `type` (the driver). Also writes a debug log
+        line.
+        """
         name = attachment.endpoint.network_name if attachment.endpoint else ""
         driver = {HOST: HOST, NONE: NULL_DRIVER}.get(name)
         if driver is None:
@@ -278,7 +283,10 @@ class Networking(ContainerOperation, kw_only=True):
 
 
 def _should_withhold_traffic(container: Container) -> bool:
-    """Return whether the container's counterpart in an update has its aliases and ports."""
+    """Return whether the container's counterpart in an update has its aliases and ports.
+
+    That is the case for a start-first successor and for a retired container.
+    """
     return container.succession is not None and container.succession.role in {
         ROLE_START_FIRST,
         ROLE_RETIRED,

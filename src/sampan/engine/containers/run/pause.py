@@ -22,8 +22,9 @@ class Pauser(ContainerOperation):
     async def pause(self, name_or_id: str) -> None:
         """Wait for a start in progress and for data claims, freeze the container, publish `pause`.
 
-        Raises NoSuchContainer, Conflict (not running, restarting, paused already), and Unsupported
-        if this engine cannot pause.
+        If the freeze fails, the record is marked as not paused again. Raises NoSuchContainer,
+        Conflict (not running, restarting, paused already), and Unsupported if this engine cannot
+        pause.
         """
         settled = await self.live.starts.get_after_start(self.registry, name_or_id)
         async with self._lock_when_unclaimed(settled.id) as container:

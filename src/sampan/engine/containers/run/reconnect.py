@@ -49,7 +49,10 @@ class Reconnector(ContainerOperation, kw_only=True):
     _active: set[ContainerId] = field(default_factory=set)
 
     def wake(self) -> None:
-        """Check all sharers in the background, each in its own task."""
+        """Check all sharers in the background, each in its own task.
+
+        A sharer whose task is still running is checked again by that task.
+        """
         for container in self.registry.list_all():
             if get_namespace_owner(container.host):
                 self._pending.add(container.id)
@@ -60,7 +63,10 @@ class Reconnector(ContainerOperation, kw_only=True):
                     )
 
     async def _reconcile_loop(self, identifier: ContainerId) -> None:
-        """Reconcile one sharer until no check is pending, logging failures."""
+        """Reconcile one sharer until no check is pending, then mark its task as finished.
+
+        A SampanError is logged, and a removed sharer is ignored.
+        """
         try:
             while identifier in self._pending:
                 self._pending.discard(identifier)

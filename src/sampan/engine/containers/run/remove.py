@@ -59,9 +59,9 @@ class Remover(ContainerOperation, kw_only=True):
     ) -> None:
         """Remove a container, killing it first with `force`; with `link`, only that link.
 
-        Raises NoSuchContainer, CannotRemove (running) and RemovalInProgress.
-
-        Also removes its hidden counterpart in an update and, with `volumes`, its anonymous volumes.
+        Waits for a start in progress. Also removes the container's hidden counterpart in an update
+        and, with `volumes`, its anonymous volumes. Raises NoSuchContainer, RemovalInProgress and
+        CannotRemove (running, or with `force` still running after `MAX_FORCE_ATTEMPTS` kills).
         """
         if link:
             await self._remove_link(name_or_id)
@@ -88,7 +88,7 @@ class Remover(ContainerOperation, kw_only=True):
         raise CannotRemove(container)
 
     async def _remove_hidden(self, identifier: ContainerId, *, volumes: bool) -> None:
-        """Remove a container's counterpart in an unfinished update, which no list shows."""
+        """Force-remove a container's hidden counterparts, unless they are already being removed."""
         for hidden in self.registry.list_counterparts(identifier):
             with suppress(NotFound, RemovalInProgress):  # the update is removing it too
                 await self.remove(hidden.id, force=True, volumes=volumes)
@@ -107,7 +107,10 @@ class Remover(ContainerOperation, kw_only=True):
             await self.stopper.force_kill(container.id)
 
     async def _remove_link(self, link_path: str) -> None:
-        """Remove the link at `link_path`, /parent/alias. Raises Conflict or NotFound."""
+        """Remove the link at `link_path`, /parent/alias, from the parent's record.
+
+        Raises Conflict if the path has no alias, and NotFound if the parent or the link is missing.
+        """
         parent_name, slash, alias = link_path.strip("/").partition("/")
         if not slash:
             raise Conflict("Conflict, cannot remove the default link name of the container")

@@ -61,7 +61,10 @@ class RestartManager:
     # `docker restart` ends a run that neither a policy nor AutoRemove may act upon.
 
     def suspend(self, identifier: ContainerId, *, will_restart: bool = False) -> None:
-        """Suspend the container's restart policy and AutoRemove until `resume`."""
+        """Suspend the container's restart policy and AutoRemove until `resume`.
+
+        `will_restart` records that a start will follow the stop.
+        """
         self._suspended[identifier] = will_restart
 
     def is_suspended(self, identifier: ContainerId) -> bool:

@@ -54,7 +54,8 @@ class Restorer(ContainerOperation, kw_only=True):
         """Reconcile all containers with the host. Call once, before clients are served.
 
         A container that fails to restore is logged and skipped. Restart policies start their
-        containers in the background.
+        containers in the background. Also recovers the trash, recreates lost container directories,
+        and removes orphaned resources.
         """
         running: set[ContainerId] = set()
         starts: list[tuple[Container, RestartDecision]] = []
@@ -232,7 +233,10 @@ class Restorer(ContainerOperation, kw_only=True):
     # --- leftovers --------------------------------------------------------------------------------
 
     def _recreate_homes(self) -> None:
-        """Recreate container directories lost in a power failure; they are never synced."""
+        """Recreate container directories lost in a power failure; they are never synced.
+
+        A directory that can't be created is skipped.
+        """
         self.paths.homes.mkdir(parents=True, exist_ok=True, mode=0o711)
         existing = {home.name for home in self.paths.homes.iterdir()}
         for container in self.registry.list_all():
@@ -241,7 +245,11 @@ class Restorer(ContainerOperation, kw_only=True):
                     self.paths.home(container.id).mkdir(exist_ok=True, mode=0o710)
 
     def _remove_orphans(self, running: set[ContainerId], trashed: set[str]) -> None:
-        """Remove mounts, snapshots, homes and anonymous volumes that nothing uses. Blocks."""
+        """Remove unused mounts, snapshots, container directories and anonymous volumes.
+
+        Blocks. The mounts of `running` containers, and the snapshots and directories of `trashed`
+        containers, are retained.
+        """
         resources = self.resources
         snapshots = self.resources.rootfs.snapshots
         for mounts in (resources.rootfs, resources.shm, resources.images):

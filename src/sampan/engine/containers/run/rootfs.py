@@ -73,7 +73,10 @@ class RootFilesystems(ContainerOperation, kw_only=True):
         )
 
     async def acquire(self, identifier: ContainerId, *, volatile: bool = False) -> Path:
-        """Take a reference to a container's root, mounted writable, and return its path."""
+        """Take a reference to a container's root, mounted writable, and return its path.
+
+        `volatile` skips syncs, and applies only if this call mounts the root.
+        """
         async with self._locks.hold(identifier):
             return await self._acquire(identifier, volatile)
 

@@ -100,7 +100,11 @@ class ContainerStarter(ContainerOperation, kw_only=True):
                 await self._launch(record.mark_start_requested(container), by_user=True)
 
     async def _wait_for_dependencies(self, container: Container) -> None:
-        """Wait briefly for the containers that this one needs: clients start them in any order."""
+        """Wait briefly for the containers that this one needs: clients start them in any order.
+
+        For each stopped dependency, waits up to `DEPENDENCY_START_TIMEOUT_S` for its start to
+        begin, and then for that start to end. A timeout is not an error.
+        """
         starts = self.live.starts
         for dependency in self._list_stopped_dependencies(container):
             await starts.wait_until(
@@ -145,7 +149,9 @@ class ContainerStarter(ContainerOperation, kw_only=True):
     async def _plan_retry(self, previous: Container, error: SampanError) -> RestartDecision:
         """Decide whether to retry a failed start, log it, and mark the container as restarting.
 
-        It counts as an immediate exit, unless it only waits for a dependency or a swarm manager.
+        The failure counts as an immediate exit, unless the start only waits for a dependency or a
+        swarm manager; those are always retried. The mark is set in memory, and only if a retry
+        follows. A repeated error is logged at debug level.
         """
         identifier = previous.id
         attempts = 0

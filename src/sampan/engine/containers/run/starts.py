@@ -90,5 +90,6 @@ class StartTracker:
         return condition()
 
     def wake_waiters(self) -> None:
+        """Make every pending `wait_until` check its condition now."""
         self._changed.set()
         self._changed = asyncio.Event()

@@ -56,8 +56,9 @@ class Stopper(ContainerOperation, kw_only=True):
     ) -> None:
         """Send the stop signal, and SIGKILL after the timeout (negative: never); wait for exit.
 
-        Marks the container as manually stopped, and publishes `stop`. Raises NoSuchContainer,
-        NotModified if it is not running, and Internal if it survives SIGKILL.
+        Marks the container as manually stopped, and publishes `stop`. Waits for a start in
+        progress. The signal and timeout default to the container's settings. Raises
+        NoSuchContainer, NotModified if it is not running, and Internal if it survives SIGKILL.
         """
         container = await self.get_after_start(name_or_id)
         if not container.state.running:
@@ -244,6 +245,7 @@ class Stopper(ContainerOperation, kw_only=True):
         """Stop the containers that share the PID namespace of an owner that is being replaced.
 
         Otherwise the kernel would kill them. The reconnector starts them again after the update.
+        Each is marked as reconnecting first. AutoRemove containers are skipped.
         """
         if not self.is_being_replaced(owner):
             return

@@ -68,7 +68,10 @@ class Updater(ContainerOperation, kw_only=True):
         return warnings
 
     async def _update_running(self, container: Container, host: HostSettings) -> Container:
-        """Apply new limits to a running container and save them; roll back on failure."""
+        """Apply new limits to a running container and save them; roll back on failure.
+
+        Returns the new record. The intent file exists for the duration of the call.
+        """
         intent_path = self._get_intent_path(container)
         intent_path.write_bytes(msgspec.json.encode(host))
         try:
@@ -82,7 +85,10 @@ class Updater(ContainerOperation, kw_only=True):
             intent_path.unlink(missing_ok=True)
 
     async def undo_unfinished(self, container: Container) -> None:
-        """Revert cgroup limits that a crashed daemon applied but did not commit."""
+        """Revert cgroup limits that a crashed daemon applied but did not commit.
+
+        Then deletes the intent file. Does nothing if that file is missing or can't be decoded.
+        """
         intent_path = self._get_intent_path(container)
         try:
             attempted = msgspec.json.decode(intent_path.read_bytes(), type=HostSettings)

@@ -45,7 +45,11 @@ class WaitHandle(Struct, frozen=True):
 
 class Waiter(ContainerOperation):
     def register(self, name_or_id: str, condition: str = "") -> WaitHandle:
-        """Register a wait that sees every later exit. Raises InvalidCondition, NoSuchContainer."""
+        """Register a wait that sees every later exit, and return its handle.
+
+        An empty `condition` means `not-running`, which a stopped container meets immediately unless
+        it is starting. Raises InvalidCondition and NoSuchContainer.
+        """
         if condition not in {"", *CONDITIONS}:
             raise InvalidCondition(condition)
         container = self.registry.get(name_or_id)
@@ -56,7 +60,7 @@ class Waiter(ContainerOperation):
     def _record_wait(self, container: Container) -> None:
         """Record that a client received the exit status, unless the container has AutoRemove.
 
-        That never happens with `run -d`.
+        `run -d` never waits, so it never causes this note.
         """
         if not container.auto_remove:
             self.record_note(container, "wait")  # awaited, then removed: not a problem

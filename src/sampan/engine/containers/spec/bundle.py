@@ -45,7 +45,7 @@ from sampan.wire.containers import ContainerConfig, Ulimit
 
 
 class WrittenBundle(Struct, frozen=True):
-    """A start's changes to the record; `held` keeps mount sources until the process exists."""
+    """A start's changes to the record; close `temporary_mounts` once the process exists."""
 
     config: ContainerConfig
     health: Health | None
@@ -74,8 +74,8 @@ class BundleWriter(ContainerOperation, kw_only=True):
     async def write(self, container: Container, acquired: AcquiredResources) -> WrittenBundle:
         """Write the /etc files and config.json of a run, and create missing bind sources.
 
-        The caller closes the result's `held` after the launch. Raises UnknownUser, NoSuchDevice,
-        Conflict (a dependency is not running), and mount and namespace errors.
+        The caller closes the result's `temporary_mounts` after the launch. Raises UnknownUser,
+        NoSuchDevice, Conflict (a dependency is not running), and mount and namespace errors.
         """
         config = self._resolve_config(container)
         files: tuple[str, ...] = ()
@@ -210,7 +210,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
         smallfiles.write(f"{bundle}/config.json", msgspec.json.encode(spec))
 
     def _update_image_paths(self, container: Container) -> Container:
-        """Give image mounts their current paths; the record has the exec root of its creation."""
+        """Return a copy with the current source paths of image mounts; the exec root may move."""
         points = list(container.mounts)
         for index, point in enumerate(points):
             if point.type == "image":

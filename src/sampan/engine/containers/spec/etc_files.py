@@ -81,7 +81,8 @@ class EtcFiles:
         """Rewrite the hosts file with the container's own names, its extra hosts and its links.
 
         In host network mode, extra hosts and links are appended to a copy of the host's file.
-        Raises NoHostGateway.
+        Otherwise, IPv6 entries are omitted if the kernel or a sysctl of the container disables
+        IPv6. Raises NoHostGateway.
         """
         extra_hosts = container.host.ExtraHosts or ()
         extra = [
@@ -121,7 +122,10 @@ class EtcFiles:
             self._use_embedded_server(before)
 
     def _use_embedded_server(self, before: Container) -> None:
-        """Point resolv.conf at our DNS server, unless the container has changed its servers."""
+        """Point resolv.conf at our DNS server, unless the container has changed its servers.
+
+        An unreadable or huge file is not changed.
+        """
         path = self._paths.resolv_conf(before.id)
         current = _read_bounded(path)
         default_servers = files.list_nameservers(self._render_resolv_conf(before, EtcFilesInput()))

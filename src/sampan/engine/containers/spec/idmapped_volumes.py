@@ -19,7 +19,7 @@ from sampan.volumes.store import VolumeStore
 
 
 class IdMappedVolumes(Struct, frozen=True):
-    """`pins` is the directory for the temporary mount points."""
+    """Creates ID-mapped mounts of volumes, on temporary mount points in `temp_dir`."""
 
     store: VolumeStore
     pins: Path
@@ -27,8 +27,9 @@ class IdMappedVolumes(Struct, frozen=True):
     def map_mount(self, userns: UserNamespace, stack: ExitStack, point: MountPoint) -> MountPoint:
         """Give a volume mount an ID-mapped source until `stack` closes.
 
-        Returns other mounts unchanged. If the file system does not support ID-mapped mounts, a
-        volume with options is returned unchanged too, and a plain volume raises IdmapUnsupported.
+        Returns other mounts, missing volumes and volumes with `o=bind` unchanged. If the file
+        system does not support ID-mapped mounts, a volume with options is returned unchanged too,
+        and a plain volume raises IdmapUnsupported.
         """
         volume = self.store.find(point.name) if point.type == "volume" else None
         if volume is None or is_host_bind(volume.options):

@@ -86,7 +86,10 @@ def add_tmpfs_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMoun
 
 
 def _is_on_rootfs(destination: str, destinations: Collection[str]) -> bool:
-    """Return whether a destination lies below none of the mounts in `destinations`."""
+    """Return whether a destination lies below none of the mounts in `destinations`.
+
+    Each entry of `destinations` ends with a slash.
+    """
     return not any(f"{parent}/" in destinations for parent in PurePath(destination).parents)
 
 
@@ -221,7 +224,10 @@ def create_bind_sources(points: Iterable[MountPoint]) -> None:
 
 
 def create_pin(parent: Path, *, is_directory: bool) -> Path:
-    """Create a temporary mount point in `parent`; daemon startup removes leftovers."""
+    """Create a temporary mount point in `parent`; daemon startup removes leftovers.
+
+    The mount point is an empty directory or an empty file, named `pin-*`.
+    """
     if is_directory:
         return Path(tempfile.mkdtemp(prefix="pin-", dir=parent))
     descriptor, path = tempfile.mkstemp(prefix="pin-", dir=parent)

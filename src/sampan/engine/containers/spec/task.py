@@ -52,7 +52,10 @@ class TaskSpecBuilder:
 
 
 def make_log_target(container: Container) -> LogTarget | RemoteLog | None:
-    """Return where the monitor sends the container's log: file, remote driver or None."""
+    """Return where the monitor sends the container's log: file, remote driver or None.
+
+    A remote driver's log file, if it has one, is its local cache.
+    """
     settings = container.host.LogConfig
     options = settings.Config or {}
     file = _make_file_target(container, options) if container.log_path else None
@@ -84,6 +87,7 @@ def _make_file_target(container: Container, options: Mapping[str, str]) -> LogTa
 
 
 def _make_log_tag_input(container: Container) -> tags.LogTagContext:
+    """Return the container's fields that log tag templates and log attributes can use."""
     return tags.LogTagContext(
         id=container.id,
         name=container.name,

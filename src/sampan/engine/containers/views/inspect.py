@@ -47,7 +47,8 @@ class Inspector(ContainerOperation, kw_only=True):
     async def inspect(self, name_or_id: str, *, size: bool = False) -> ContainerInspect:
         """Describe a container, briefly waiting for a start in progress.
 
-        `size` also measures its disk usage. Raises NoSuchContainer.
+        `size` also measures its disk usage. The ports of features are hidden. Raises
+        NoSuchContainer.
         """
         container = self.registry.get(name_or_id)
         starts = self.live.starts

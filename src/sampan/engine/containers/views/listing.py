@@ -89,8 +89,10 @@ class Lister(ContainerOperation, kw_only=True):
     ) -> Rows:
         """Return the rows of the matching containers, newest first.
 
-        The old container of a stop-first update shows as restarting. Ports of features are hidden.
-        Raises InvalidFilter, and NoSuchContainer for `before` and `since`.
+        Stopped containers are listed with `include_stopped`, a `limit`, or a `status` or `exited`
+        filter. `size` also measures disk usage. The old container of a stop-first update shows as
+        restarting. Ports of features are hidden. Raises InvalidFilter, and NoSuchContainer for
+        `before` and `since`.
         """
         filters.check_keys(FILTERS)
         predicates = [await self._compile_filter(key, filters) for key in filters.values]
@@ -265,7 +267,10 @@ def _matches(patterns: Iterable[str], text: str) -> bool:
 def _apply_update_states(
     containers: Sequence[Container], hidden: Sequence[Container]
 ) -> list[Container]:
-    """Show the old container of a stop-first update as restarting, or paused if the new one is."""
+    """Show the old container of a stop-first update as restarting, or paused if the new one is.
+
+    Returns all `containers` in order. An old container that still has a process is unchanged.
+    """
     by_id = {container.id: container for container in containers}
     for new in hidden:
         old = by_id.get(new.replacement_state.other)

@@ -47,6 +47,7 @@ def _format_health_suffix(health: Health | None) -> str:
 
 
 def make_health_view(health: Health | None) -> HealthView | None:
+    """Return the API view of a health state, with its probe log; None for None."""
     if health is None:
         return None
     return HealthView(

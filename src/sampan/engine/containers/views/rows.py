@@ -28,6 +28,7 @@ class ContainerRow(NamedTuple):
 
 
 def summarise_row(row: ContainerRow) -> ContainerSummary:
+    """Return a row's API summary, with the container's ports, networks, mounts and health."""
     container = row.container
     return ContainerSummary(
         Id=container.id,

@@ -81,7 +81,10 @@ class Stats(ContainerOperation, kw_only=True):
             return self._recent[key]
 
     def _take_sample(self, container: Container) -> ContainerStats:
-        """Read the container's cgroup and network counters; empty if it isn't running."""
+        """Read the container's cgroup and network counters; empty if it isn't running.
+
+        Blocks. An OSError also gives the empty sample.
+        """
         now = gotime.now_ns()
         task = self.live.tasks.get(container.id)
         if task is None or not container.state.pid:

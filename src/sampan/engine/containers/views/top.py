@@ -92,8 +92,9 @@ class Top(ContainerOperation, kw_only=True):
     async def top(self, reference: str, arguments: str) -> ProcessTable:
         """List a container's processes with the host's `ps`, and publish a `top` event.
 
-        Waits for a start in progress. Raises Conflict if the container is not running, and the
-        errors of `list_processes`.
+        Waits for a start in progress. If the cgroup lists no processes, those of the container's
+        mount namespace are used. Raises Conflict if the container is not running, and the errors of
+        `list_processes`.
         """
         container = await self.live.starts.get_after_start(self.registry, reference)
         if not container.state.pid:

@@ -22,7 +22,11 @@ MAX_STATEMENT_BYTES = 64 << 20
 async def fetch_attestations(
     resolved: ResolvedManifest, content: ContentStore, lease: Lease, workers: Workers
 ) -> None:
-    """Fetch the missing attestations of the pulled platform; ignore failures."""
+    """Fetch the missing attestations of the pulled platform; ignore failures.
+
+    Their blobs are stored and added to `lease`. The first SampanError ends the download; other
+    errors propagate.
+    """
 
     async def store(data: bytes, descriptor: Descriptor) -> None:
         await workers.run(content.put, data, descriptor.digest)

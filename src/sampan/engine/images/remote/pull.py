@@ -112,7 +112,10 @@ class Puller(StoreUser, kw_only=True):
         verify_source: bool = False,
         resolver: ManifestResolver | None = None,
     ) -> AsyncGenerator[Progress, None]:
-        """Pull a parsed name, as `pull` does; `resolver` may replace the registries."""
+        """Pull a parsed name, as `pull` does; `resolver` may replace the registries.
+
+        The last message says whether a newer image was downloaded.
+        """
 
         async def work(report: ProgressReporter) -> None:
             pulled = [
@@ -222,7 +225,7 @@ class Puller(StoreUser, kw_only=True):
     ) -> ImagePullResult:
         """Fetch the image, if missing, and its attestations, then name the image.
 
-        Retries if the image is removed concurrently.
+        Retries if the image is removed concurrently, and raises NoSuchImage after `MAX_ATTEMPTS`.
         """
         for attempt in range(MAX_ATTEMPTS):
             async with AsyncExitStack() as stack:
@@ -410,7 +413,10 @@ def _make_watcher(layer: Descriptor, report: ProgressReporter) -> Callable[[Laye
 
 
 def _parse_pull_name(name: str, tag: str) -> Reference:
-    """Combine the API's `fromImage` and `tag` (a tag or digest). Raises Denied for `scratch`."""
+    """Combine the API's `fromImage` and `tag` (a tag or digest). Raises Denied for `scratch`.
+
+    A nonempty `tag` replaces the tag in the name. Raises InvalidReference for an invalid name.
+    """
     reference = parse_reference(name.removesuffix(":"))
     if tag:
         try:
@@ -429,7 +435,11 @@ async def _cancel(task: asyncio.Future[None]) -> None:
 
 
 def _check_config(spec: ImageSpec, layers: Sequence[Descriptor]) -> None:
-    """Raise if the image is not for Linux, has too many layers, or contradicts its manifest."""
+    """Check an image's config against its manifest's layers.
+
+    Raises Unsupported if it is not for Linux, the error of `check_depth` if it has too many layers,
+    and DiffIdsMismatch if the layer counts differ.
+    """
     if spec.os not in {"", "linux"}:
         raise Unsupported(f'image operating system "{spec.os}" cannot be used on this platform')
     check_depth(len(layers))

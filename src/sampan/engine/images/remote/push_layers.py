@@ -101,7 +101,10 @@ class LayerPusher(StoreUser, kw_only=True):
         return compressed, "Pushed"
 
     async def _compress_and_send(self, uncompressed: Descriptor, row: str) -> Descriptor:
-        """Send a layer while it is compressed; return the new blob."""
+        """Send a layer while it is compressed; return the new blob.
+
+        The progress bar counts uncompressed bytes. The compressed blob is stored under the lease.
+        """
         packing = Recompressor(self.content, uncompressed, self.lease, LayerFormat(is_oci=False))
 
         def write(out: BlockingSink) -> None:

@@ -102,6 +102,7 @@ class NewPusher(LayerPusher):
 
 
 def _has_same_blobs(manifest: Manifest, config: Descriptor, layers: list[Descriptor]) -> bool:
+    """Return whether the manifest has this config and these layers, in order, by digest."""
     return manifest.config.digest == config.digest and [
         layer.digest for layer in manifest.layers
     ] == [layer.digest for layer in layers]

@@ -65,7 +65,10 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
         return any(image.id == resolved.manifest.config.digest for image in images)
 
     async def _fetch(self, resolved: ResolvedManifest, layer: Descriptor) -> Digest:
-        """Download a layer's blob into the content store, and return its diff id."""
+        """Download a layer's blob into the content store, and return its diff id.
+
+        Verifies the blob's digest and size. Raises StorageFailed for an OSError.
+        """
 
         def store(source: BlockingSource) -> Digest:
             with self.content.writer() as writer:

@@ -76,7 +76,10 @@ class RemoteArchive(Struct, frozen=True):
 
 
 def normalize_url(source: str) -> str:
-    """Check a URL, adding http:// if it has no scheme. Raises InvalidArgument."""
+    """Return the URL, with http:// added if it has no scheme.
+
+    Raises UnsupportedScheme unless it is HTTP or HTTPS, and InvalidSource for an invalid host.
+    """
     url = source if "://" in source else f"http://{source}"
     if not url.startswith(("http://", "https://")):
         raise UnsupportedScheme(url)
