@@ -44,6 +44,7 @@ class Freezes:
         self._tasks = tasks
         self._holds: list[Hold] = []
         self._frozen: set[ContainerId] = set()
+        self._failed: set[ContainerId] = set()  # the part of `_frozen` that may still be running
         self._lock = asyncio.Lock()  # acquire before a container's lifecycle lock
         # Counts released holds, so that a health probe that failed during a freeze can be ignored.
         self.release_count = 0
@@ -77,7 +78,10 @@ class Freezes:
             await self._thaw(container.id)
 
     async def _freeze(self, hold: Hold) -> None:
-        """Record the selected running containers in `hold`, and freeze those not yet paused."""
+        """Record the selected running containers in `hold`, and freeze those not yet paused.
+
+        Sets the hold's `failure` if one of them could not be frozen.
+        """
         async with self._lock:
             for selected in list(filter(hold.select, self._registry.list_all())):
                 async with self._registry.lock_with_timeout(selected.id):
@@ -90,12 +94,14 @@ class Freezes:
                         continue
                     hold.pids[container.id] = container.state.pid
                     if container.id not in self._frozen and not container.state.paused:
-                        await self._pause(hold, container)
+                        await self._pause(container)
+                    if container.id in self._failed:  # perhaps for an overlapping hold
+                        hold.broken = f"{container.name} couldn't be paused"
 
-    async def _pause(self, hold: Hold, container: Container) -> None:
+    async def _pause(self, container: Container) -> None:
         """Store one container's `frozen` flag, and freeze it.
 
-        Sets the hold's `failure` if the container neither freezes nor exits within a second. Raises
+        Adds the container to `_failed` if it neither freezes nor exits within a second. Raises
         Unsupported if the engine cannot pause containers.
         """
         read_privileges().require(PrivilegedFeature.PAUSE)
@@ -112,7 +118,7 @@ class Freezes:
                 async with asyncio.timeout(1):
                     await task.wait()  # it has just exited, so it writes no more
             except TimeoutError:
-                hold.broken = f"{container.name} couldn't be paused"
+                self._failed.add(container.id)
 
     async def _release(self, hold: Hold) -> None:
         """Remove the hold, and thaw its containers unless another hold covers them.
@@ -134,6 +140,7 @@ class Freezes:
         """Resume a frozen container and clear its `frozen` flag; ignore one that has exited."""
         if identifier in self._frozen:
             self._frozen.remove(identifier)
+            self._failed.discard(identifier)
             with suppress(Conflict, Unavailable, KeyError):  # the container has exited
                 await self._tasks[identifier].resume()
             with suppress(NotFound):
