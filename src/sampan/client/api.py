@@ -24,7 +24,7 @@ API_VERSION = "1.51"
 
 
 class Hijacked:
-    """A hijacked connection: the raw `stream`, already received bytes, and the media type."""
+    """A hijacked connection; `early` holds the bytes received along with the response headers."""
 
     __slots__ = ("early", "media_type", "stream")
 
@@ -73,7 +73,7 @@ class Client:
 
         `while_waiting` is called before the response is read. If `expected_status` is set, any
         other status raises UpgradeRefused. `connection` is used instead of a new one, and remains
-        open after the body.
+        open after the body. Records the response's `Server` header in `server_header`.
         """
         resource, slash, rest = path[1:].partition("/")
         if slash and (not rest or rest.startswith("/")):
@@ -182,7 +182,10 @@ class Client:
         body: object = None,
         while_waiting: Callable[[], object] | None = None,
     ) -> Hijacked:
-        """Post a request and take the connection over as a raw stream. Raises UpgradeRefused."""
+        """POST a request with an optional JSON body, and take the connection over as a raw stream.
+
+        `while_waiting` is as in `call`. Raises UpgradeRefused, and the errors of `call`.
+        """
         headers = {"Connection": "Upgrade", "Upgrade": "tcp", "Content-Type": "text/plain"}
         data = None
         if body is not None:

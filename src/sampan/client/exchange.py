@@ -42,6 +42,7 @@ class SocketStream:
         self._shut_down(_socket.SHUT_RDWR)
 
     def _shut_down(self, directions: int) -> None:
+        """Shut down the socket in these directions, ignoring OSError."""
         try:
             self._socket.shutdown(directions)
         except OSError:

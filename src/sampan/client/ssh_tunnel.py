@@ -62,7 +62,11 @@ class SshTunnel:
         )
 
     def forward(self) -> bool:
-        """Forward the engine's socket; return whether it answers. Raises ConnectFailed."""
+        """Forward the engine's socket to a local one, and return whether it answers a ping.
+
+        Returns False if the remote engine has no unix socket. Raises ConnectFailed if the login
+        fails.
+        """
         host = self._read_host()
         if not host.startswith("unix:///"):
             return False
@@ -84,7 +88,11 @@ class SshTunnel:
         return True
 
     def _read_host(self) -> str:
-        """Return the engine's remote address, or "". Raises ConnectFailed if ssh fails."""
+        """Return the engine's address as printed by the remote command, or "" if there is none.
+
+        First sends a ping, so that a key's forced `dial-stdio` answers too; that gives "". Raises
+        ConnectFailed if ssh exits with status 255.
+        """
         assert self._login.stdin is not None
         assert self._login.stdout is not None
         with suppress(BrokenPipeError):
@@ -174,7 +182,10 @@ def _make_remote_command(remote_socket: str) -> str:
 
 
 def _make_directory() -> str:
-    """Make a private directory whose path ssh can use for sockets."""
+    """Create a private temporary directory for ssh's sockets, and return its path.
+
+    Uses /tmp if the default temporary directory's path is too long or contains ":", "%" or "$".
+    """
     parent = tempfile.gettempdir()
     if len(os.fsencode(parent)) > _MAX_TEMP_DIR_BYTES or set(parent) & set(":%$"):
         parent = "/tmp"  # noqa: S108 - the directory in it is private

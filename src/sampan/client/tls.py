@@ -76,7 +76,7 @@ class TlsStream(SocketStream):
             self._fill()
 
     def _advance_handshake(self) -> bool:
-        """Advance the TLS handshake; return False if it needs more data from the peer."""
+        """Advance the TLS handshake and send its output; return False if it needs more data."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:

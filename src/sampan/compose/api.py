@@ -92,9 +92,10 @@ class EngineApi:
         self.client.post(f"/sampan/containers/{container}/proceed", [("error", error[:1000])])
 
     def record_change(self, project: str, body: Json) -> bool:
-        """Record the start or failure of a change; return False if history is unavailable.
+        """Record the start or failure of a change, and return whether it was recorded.
 
-        Raises EngineError only on a conflict, or if the failed request asked for snapshots.
+        Returns False if the engine has no history or refuses the request. Raises EngineError only
+        on a conflict, or if the failed request asked for snapshots.
         """
         if not self.client.has_feature(ROLLING_UPDATES):
             return False
@@ -146,7 +147,10 @@ class EngineApi:
         return None
 
     def fetch_diagnosis(self, container: str) -> str:
-        """Return the lines with the cause of a failure and its fix; "" if the engine has none."""
+        """Return the lines with the cause of a container's failure and its fix.
+
+        Returns "" if the engine has no recorder or no diagnosis, or if the request fails.
+        """
         from sampan.wire.recorder.formatting import format_diagnosis
 
         try:
@@ -323,7 +327,11 @@ class EngineApi:
     # The engine
 
     def describe_files(self, paths: Sequence[str], containers: Sequence[str]) -> Json | None:
-        """Return `Absent` paths, `Copies` and `Stale` mounts; None if the engine can't tell."""
+        """Return the engine's report on host paths and container mounts.
+
+        It has `Absent` and `Missing` paths, `Copies` and `Stale` mounts. Returns None if the engine
+        does not have the feature, or responds with 403 or 404.
+        """
         if not self.client.has_feature(PROJECT_FILES):
             return None
         query = [("path", path) for path in paths]

@@ -33,7 +33,7 @@ def read_version(package: Path = _PACKAGE) -> str:
 
 
 def read_commit(package: Path = _PACKAGE) -> str:
-    """Return the short commit id, or "unknown" for files that were copied out of a checkout."""
+    """Return the short commit id from build.txt or the checkout's HEAD, or else "unknown"."""
     try:
         if (package / "build.txt").exists():
             return (package / "build.txt").read_text().split()[1][:SHORT_COMMIT_LENGTH]

@@ -45,7 +45,7 @@ class BadSchedule(InvalidArgument):
 
 
 class CronSchedule(Struct, frozen=True):
-    """A parsed schedule. With `either`, a day matches by number or by weekday (0 is Sunday)."""
+    """A parsed schedule. Weekday 0 is Sunday. With `matches_either_day`, one day field suffices."""
 
     minutes: frozenset[int]
     hours: frozenset[int]
@@ -85,7 +85,7 @@ class CronSchedule(Struct, frozen=True):
         )
 
     def _matches_day(self, local: datetime) -> bool:
-        """Return whether the month matches, and both day fields (with `either`, one of them)."""
+        """Return whether the month and both day fields match (one, with `matches_either_day`)."""
         if local.month not in self.months:
             return False
         by_number = local.day in self.days

@@ -2,7 +2,7 @@
 
 Code that finds one missing raises its own error with the entry's `hint`, and `sampan
 setup` checks all `DEPENDENCIES`. scripts/setup runs before Python is installed, so it repeats the
-Debian packages of the `basic` entries, and a test compares the two lists.
+Debian packages of the `installed_by_setup` entries, and a test compares the two lists.
 
 Packages are listed by family of distributions, named after its package manager: apt (Debian,
 Ubuntu), dnf (Fedora and relatives), apk (Alpine). A family without an entry has no such package.

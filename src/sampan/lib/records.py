@@ -1,6 +1,6 @@
 """Lightweight records that are fast to define, to keep CLI startup time low.
 
-    class Port(Record, frozen=True, kw_only=True):
+    class Port(LightRecord, frozen=True, kw_only=True):
         target: int
         protocol: str = "tcp"
 

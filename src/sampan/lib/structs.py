@@ -15,7 +15,7 @@ class Collaborator(Struct, eq=False):
 
 
 class AnnotatedDefault(Struct, frozen=True):
-    """A field's default (a value or a `msgspec.field`) with metadata (`note`) about that field."""
+    """A field's default (a value or a `msgspec.field`) with metadata about that field."""
 
     default: object
     note: object
@@ -24,7 +24,7 @@ class AnnotatedDefault(Struct, frozen=True):
 class FieldMetadataMeta(msgspec.StructMeta):
     """The metaclass of records whose defaults may be `AnnotatedDefault`s."""
 
-    field_notes: Mapping[str, Any]  # by the fields' names
+    field_notes: Mapping[str, Any]  # each annotated field's metadata, by field name
 
     # Any: whatever a class statement holds.
     def __new__(

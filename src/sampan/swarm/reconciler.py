@@ -177,7 +177,10 @@ class Reconciler(ABC, Generic[Key]):
             await self._write(batch)
 
     def _plan_safely(self, key: Key) -> list[ChangeGroup]:
-        """Return the key's planned changes; if planning fails, log that and retry later."""
+        """Return the key's non-empty change groups, and increment `planned_count`.
+
+        If planning raises, logs the exception, requeues the key in 10 s and returns [].
+        """
         self.planned += 1
         try:
             return [group for group in self.plan(key) if group]

@@ -58,6 +58,7 @@ class VolumeRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """A request about a volume.
 
     `version` is the record's version as the caller knows it. `node` is the other end of a transfer.
+    `mark` is the id of the caller's copy of the volume.
     """
 
     volume: str
@@ -105,14 +106,16 @@ class VolumeBusy(Conflict):
 
 
 class VolumeLocator:
+    """Handles the peer calls that locate, claim and copy moving volumes."""
     def __init__(self, store: Store) -> None:
         self._store = store
 
     def locate(self, node_id: str, request: VolumeRequest) -> VolumeFetchSource:
         """Return where the caller's task gets its volume, with the record's version.
 
-        Sets `why` instead if the volume is unavailable or its node's version cannot send it. Raises
-        ObjectMissing unless the task is the caller's, is desired, and has this moving volume.
+        `source` is "" if the volume is on the caller's node or on none. Sets `why` instead if the
+        volume is unavailable or its node's version cannot send it. Raises ObjectMissing unless the
+        task is the caller's, is desired, and has this moving volume.
         """
         task, mode = self._get_task(node_id, request)
         location = locate_volume(self._store.tables, task, request.volume, mode)
@@ -183,7 +186,7 @@ class VolumeLocator:
     async def record_copy(self, node_id: str, request: VolumeRequest) -> None:
         """Record that the caller has just made a complete copy, for its task or after an offer.
 
-        Raises ObjectMissing, Denied, OutOfDate.
+        Raises ObjectMissing, Denied, or OutOfDate after MAX_ATTEMPTS conflicts.
         """
         for _ in range(MAX_ATTEMPTS):
             with suppress(OutOfDate):

@@ -31,7 +31,7 @@ _EMPTY_NODE = Node(id="", spec=NodeSpec())
 class VolumeLocation(Struct, frozen=True):
     """The node that has a volume, or "" if no node has it yet.
 
-    `mark` names a copy that replaces an unreachable volume. `why` explains an unavailable volume.
+    `copy_id` names a copy that replaces an unreachable volume.
     """
 
     node_id: str = ""
@@ -121,7 +121,7 @@ def locate_volume(tables: Tables, task: Task, name: str, mode: str) -> VolumeLoc
     """Return the node from which the task can get the volume, or the reason why it can't.
 
     If the volume's node is down or removed, mode `force` selects the newest copy on a live node and
-    sets `mark`.
+    sets `copy_id`. Without a volume record, uses the node of the task's latest predecessor, or "".
     """
     volume = tables.find_named(Volume, name)
     owner_id = volume.node_id if volume is not None else _find_last_node(tables, task, name)

@@ -26,7 +26,7 @@ _SCALAR_TYPES = frozenset({str, int, bool, type(None)})
 
 
 class AllFields:
-    """A value for OMITEMPTY or OMITNONE that contains every field except those in `but`."""
+    """A value for OMITEMPTY or OMITNONE that contains every field not in `excluding`."""
 
     def __init__(self, *, but: Container[str] = ()) -> None:
         self._excluded = but

@@ -42,7 +42,10 @@ TRAILING_DATA_CONTEXT = "after top-level value"
 
 
 def find_syntax_error(data: bytes) -> str | None:
-    """Return the first syntax error; None if there is none, or the text is too long to scan."""
+    """Return Go's message for the first syntax error; None without one, or above 64 KiB.
+
+    Blank input gives "EOF", and truncated input "unexpected EOF".
+    """
     if len(data) > _MAX_SCAN_BYTES:
         return None
     text = data.decode(errors="replace")

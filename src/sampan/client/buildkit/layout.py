@@ -149,7 +149,10 @@ def _update_index(root: Path, descriptor: Descriptor, names: list[dict[str, str]
 
 
 def _read_index(root: Path) -> tuple[Descriptor, ...]:
-    """Return the manifests in an OCI layout's index; () if the index is missing."""
+    """Return the manifests in an OCI layout's index; () if it is missing or is not an index.
+
+    Raises SampanError if the file is malformed.
+    """
     try:
         index = parse_manifest((root / INDEX).read_bytes(), mediatypes.OCI_INDEX)
     except FileNotFoundError:

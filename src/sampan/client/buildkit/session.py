@@ -49,7 +49,7 @@ class NoSuchAgent(InvalidArgument):
 class ExportTarget(Struct, frozen=True):
     """The destination of an exporter's result: a directory, a file or an OCI layout.
 
-    With `clears`, other files in the directory are removed.
+    With `deletes_others`, other files in the directory are removed.
     """
 
     path: str
@@ -75,6 +75,7 @@ class SessionResources(Struct, frozen=True, kw_only=True):
 
 
 class SessionServices:
+    """The gRPC services that give the engine access to a build's local resources."""
     def __init__(self, resources: SessionResources) -> None:
         self._resources = resources
 
@@ -143,7 +144,7 @@ class SessionServices:
     async def _receive_result(self, stream: GrpcStream) -> None:
         """Receive a build's exported result into its local file or directory.
 
-        With `clears`, deletes all other files in the directory if the engine sent the whole result.
+        With `deletes_others`, clears the rest of the directory if the engine sent the whole result.
         Raises NotFound for an unknown exporter.
         """
         output = self._resources.outputs.get(int(stream.headers.get(wire.EXPORTER_HEADER, "0")))

@@ -301,7 +301,7 @@ class PlanExecutor:
             self._create(action, action.name)
 
     def recreate_container(self, action: PlanAction) -> None:
-        """Create the new container under a temporary name, remove the old one, rename the new."""
+        """Replace the container as the module describes; only create it if the old one is gone."""
         old = action.container
         assert old is not None
         if old.id in self._removed_ids:
@@ -311,7 +311,7 @@ class PlanExecutor:
         with report_container_step(self._progress, action.name, "Recreate", "Recreated"):
             new_id = self._create(action, f"{old.id[:12]}_{action.name}", replaced=old)
             try:
-                if old.is_running:  # hooks run first: they may fail, or need the sharers
+                if old.is_running:  # hooks run first: they may fail, or need the dependents
                     run_hooks(self._api, old.service, old.id, hooks)
                 self._stop_sharers(old)
                 self._api.stop_container(old.id, self.options.stop_timeout_s)

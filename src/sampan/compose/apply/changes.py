@@ -33,7 +33,10 @@ def make_change_id() -> str:
 
 
 class ProjectChanges:
-    """The changes of one project. `last` is the last change as of the latest `refresh_head`."""
+    """The changes of one project.
+
+    `last_number` and `running` are as of the latest `refresh_head`.
+    """
 
     def __init__(
         self, api: EngineApi, project: str, progress: Progress, warn: Callable[[str], None]
@@ -48,7 +51,10 @@ class ProjectChanges:
         self.running: Json | None = None
 
     def refresh_head(self) -> bool:
-        """Update `last` and `running`; return False if the engine doesn't store changes."""
+        """Update `last_number` and `running`, and return True.
+
+        Returns False if the engine doesn't store changes, or responds with 403 or 404.
+        """
         if not self._client.has_feature(PROJECT_CHANGES):
             return False
         try:
@@ -62,7 +68,10 @@ class ProjectChanges:
         return True
 
     def await_idle(self) -> None:
-        """Wait until no change is running, reporting the running change and its owner."""
+        """Wait until no change is running, reporting the running change and its owner.
+
+        If it had to wait, finally reports "Planning again".
+        """
         reported = None
         while self.refresh_head() and (change := self.running):
             if reported != (change["Id"], change["Activity"]):

@@ -79,10 +79,11 @@ class AwaitedContainer(LightRecord, frozen=True):
 
 
 def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) -> bool:
-    """Return whether the condition holds.
+    """Return whether the condition holds, or raise DependencyFailed if it never can.
 
-    Raises DependencyFailed if it never can. Pure. The error is NotCompleted for a nonzero exit
-    status, Unhealthy, or NoHealthcheck. Any exit fails a condition other than COMPLETED.
+    Pure. COMPLETED raises NotCompleted for a nonzero exit status. Other conditions fail at any
+    exit, and raise Unhealthy for an unhealthy container. Without a health check, HEALTHY raises
+    NoHealthcheck, and RUNNING_OR_HEALTHY needs only a running container.
     """
     state = inspected["State"]
     status = str(state.get("Status", ""))
@@ -234,7 +235,8 @@ class ConditionWaiter:
     ) -> None:
         """Wait for the dependencies of a service; `members` are the containers by service.
 
-        Raises Conflict if a required dependency is missing or fails, and Unavailable on timeout.
+        Raises Conflict if a required dependency is missing or fails, and Unavailable on timeout. A
+        failed optional dependency is reported as skipped, and a missing one is ignored.
         """
         for dependency_name, dependency in dependencies.items():
             if not requires_wait(dependency):

@@ -29,6 +29,7 @@ class ProjectContainerOperations(LightRecord, frozen=True):
     progress: Progress
     project: Project | None
     timeout_s: int | None = None
+    # The callback for the output of `pre_stop` hooks.
     heard: HookOutputHandler | None = None
 
     def run_in_dependency_order(

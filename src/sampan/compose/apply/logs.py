@@ -74,6 +74,7 @@ class LogPrinter:
             self._out.flush()
 
     def _format_prefix(self, name: str) -> str:
+        """Return the padded "NAME  | " prefix, coloured if enabled; "" if prefixes are disabled."""
         if not self._prefixed:
             return ""
         text = f"{name.ljust(self._width)}  | "

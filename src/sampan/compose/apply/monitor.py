@@ -21,7 +21,7 @@ FAILED = "failed"
 
 
 class ContainerChange(LightRecord, frozen=True, kw_only=True):
-    """A container's start or exit. `moment` is the engine's time in seconds, as text."""
+    """A container's start or exit. `timestamp` is the engine's time in seconds, as text."""
 
     kind: str
     container: str = ""

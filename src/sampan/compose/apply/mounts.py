@@ -59,7 +59,9 @@ def translate_mounts(
 ) -> Mounts:
     """Return a service's binds and mounts.
 
-    Raises Unsupported for swarm or Windows mount types, and for external secrets and configs.
+    Includes file-based secrets and configs. An `inherited` mount is reused for an anonymous volume
+    or an image volume with the same target. Raises Unsupported for swarm or Windows mount types,
+    and for external secrets and configs.
     """
     binds: list[str] = []
     mounts: dict[str, Json] = {}

@@ -44,14 +44,16 @@ class OneOffOptions(LightRecord, frozen=True, kw_only=True):
 
 
 def name_oneoff_container(project: Project, service: ComposeService, slug: str) -> str:
+    """Return PROJECT-SERVICE-run-SLUG, with the first 12 digits of the slug."""
     return project.separator.join((project.name, service.name, "run", slug[:SHORT_SLUG_LENGTH]))
 
 
 def apply_run_options(service: ComposeService, options: OneOffOptions, base: str) -> ComposeService:
     """Return the service with the options of `run` applied; paths are relative to `base`.
 
-    Clears the restart policy, container name and scale. Environment, labels, capabilities and
-    volumes are merged. An entrypoint without a command clears the service's command.
+    Clears the restart policy, container name and scale. The service's ports are retained only with
+    `service_ports`. Environment, labels, capabilities and volumes are merged. An entrypoint without
+    a command clears the service's command.
     """
     changes: dict[str, Any] = {  # fields of Service, checked by its constructor
         "restart": "no",

@@ -26,7 +26,11 @@ class ParallelStep(LightRecord, frozen=True):
 
 
 def gather(calls: Sequence[Callable[[], T]], limit: int = UNLIMITED) -> list[T]:
-    """Run the calls in threads, and return their results in order. Raises the first failure."""
+    """Run the calls in threads, at most `limit` at once, and return their results in order.
+
+    After a failure, starts no more calls, and raises it when the running calls finish. A single
+    call runs in the current thread.
+    """
     if len(calls) == 1:
         return [calls[0]()]
     results: dict[int, T] = {}

@@ -23,7 +23,7 @@ class StepPhase(StrEnum):
 class StepEvent(LightRecord, frozen=True):
     """A progress event, displayed as `subject` ("Container x-web-1"), `text` and `detail`.
 
-    `near` surrounds `text` with single spaces, as Docker Compose does for images.
+    `is_compact` surrounds `text` with single spaces, as Docker Compose does for images.
     """
 
     subject: str

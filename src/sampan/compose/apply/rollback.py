@@ -125,8 +125,8 @@ class Rollback:
     def restore_data(self, *, dry_run: bool) -> Json:
         """Restore the data from snapshots and return the engine's DataRollbackResult.
 
-        Does nothing if the rollback restores no data. Records the containers' start times, so that
-        `restore_containers` can detect a restart in between.
+        Returns `{"Snapshots": {}}` if the rollback restores no data. Records the containers' start
+        times, so that `restore_containers` can detect a restart in between.
         """
         numbers = {
             container.id: self._changes[container.service]["Number"] for container in self._selected
@@ -230,7 +230,10 @@ class Rollback:
             raise Conflict("\n".join([summary, *failures.values()]))
 
     def _must_stop_first(self, container: ObservedContainer) -> bool:
-        """Return whether it is a live migration, or its replicas share a writable mount."""
+        """Return whether the container is a live migration, or shares a mount with a replica.
+
+        For a migration, only liveness counts; otherwise see `_shares_with_replica`.
+        """
         if container.service in self.migrations:
             return container.is_alive  # or the engine would start its successor
         return self._shares_with_replica(container)
@@ -326,7 +329,7 @@ def _list_attempts(changes: list[Json], change: Json) -> list[Json]:
 
 
 def _list_services(change: Json, *, with_data: bool) -> list[str]:
-    """Return a change's replaced services; `with_data` adds failed ones that left traces."""
+    """Return a change's replaced services; `with_data` adds failures that may have written data."""
     failed = (failure["Service"] for failure in change.get("Failed") or () if failure["LeftTraces"])
     return [*group_by_service(change), *(failed if with_data else ())]
 

@@ -68,7 +68,7 @@ def make_hook_body(
 
 
 class PreStartHookRunner(LightRecord, frozen=True):
-    """The runner of a project's hooks; `heard` gets their output."""
+    """The runner of a project's hooks; `on_output` gets their output."""
 
     api: EngineApi
     project: Project
@@ -109,7 +109,11 @@ class PreStartHookRunner(LightRecord, frozen=True):
         return container
 
     def _run_to_exit(self, container: str, replica: str) -> int:
-        """Start a hook's container and return its exit status; its output counts as `replica`'s."""
+        """Start a hook's container, wait for it, and return its exit status.
+
+        Passes its log lines to `on_output` under the id `replica`, ignoring log errors. Lists the
+        container in `containers.hooks` while it runs.
+        """
         self.containers.hooks.add(container)
         self.api.start_container(container)
         if on_output := self.heard:

@@ -78,7 +78,7 @@ class TargetBuilder:
     def build(self, checked: frozenset[str]) -> Json:
         """Return the DeployTarget.
 
-        New containers of `checked` services must become ready. Services are in dependency order,
+        New containers of `checked_services` must become ready. Services are in dependency order,
         without jobs. If the client performs the steps, the target only says which containers
         change.
         """

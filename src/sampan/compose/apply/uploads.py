@@ -56,7 +56,10 @@ def upload_files(api: EngineApi, project: Project, progress: Progress) -> Projec
 
 
 def _upload_path(api: EngineApi, project: Project, path: str, progress: Progress) -> UploadedPath:
-    """Upload a path as an image, unless the engine's image already has the same digest."""
+    """Upload a path as an image, unless the engine's image already has the same digest.
+
+    Returns the digest and the image ID. Raises InvalidArgument if a file is unreadable.
+    """
     digest = project.sent_paths[path].digest
     relative = os.path.relpath(path, project.working_dir)
     name = _make_image_name(project, relative)

@@ -82,7 +82,7 @@ class ServiceWatchRule(LightRecord, frozen=True):
         return not include or IgnoreRules(patterns=list(include)).is_excluded(relative)
 
     def get_target_path(self, path: Path) -> str:
-        """Return the file's path in a container."""
+        """Return the file's path in a container; the rule's target if not below its root."""
         relative = _make_relative(path, self.root)
         target = self.rule.target
         return target if relative in {None, "."} else join(target, str(relative))
@@ -131,7 +131,7 @@ def list_rules(project: Project, ignore_texts: Mapping[str, str]) -> list[Servic
 def plan_reactions(
     rules: Sequence[ServiceWatchRule], paths: Iterable[Path]
 ) -> dict[str, WatchReaction]:
-    """Return each service's reaction to these changed paths."""
+    """Return the reaction of each service that has a rule matching one of the changed paths."""
     reactions: dict[str, WatchReaction] = {}
     for path in sorted(paths):
         for rule in rules:

@@ -106,7 +106,10 @@ def _convert_platform(project: Project, report: ConversionReport) -> dict[str, s
 
 
 def _convert_namespaces(project: Project, report: ConversionReport) -> dict[str, str]:
-    """Return `ipcMode` and `pidMode` if all services use the host's; report other modes."""
+    """Return `ipcMode` and `pidMode`, each only if all services use the host's namespace.
+
+    Otherwise reports each service's `ipc` or `pid` as dropped, unless it is private.
+    """
     namespaces = {}
     for key in ("ipc", "pid"):
         values = {getattr(service, key) or "private" for service in project.services.values()}

@@ -90,7 +90,8 @@ def convert_container(
 ) -> dict[str, Any]:
     """Convert a service to a container definition of an ECS task.
 
-    Adds the service's volumes to `volumes`, and dropped or changed settings to `report`.
+    Omits empty members; a job is not `essential`. Adds the service's volumes to `volumes`, and
+    dropped or changed settings to `report`.
     """
     variables = {**from_env_files, **service.environment}
     return {
@@ -152,7 +153,10 @@ def _convert_image(project: Project, service: ComposeService, report: Conversion
 def _convert_secrets(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> list[dict[str, str]]:
-    """Convert a service's secrets to ECS variables; report secrets and configs as dropped."""
+    """Return the ECS `secrets`: an upper-case variable `name` and a `valueFrom` per secret.
+
+    Reports each secret and config as dropped, because ECS mounts neither as a file.
+    """
     for config in service.configs:
         report.add_dropped(
             service.name,
@@ -312,7 +316,7 @@ def _convert_health(service: ComposeService, report: ConversionReport) -> dict[s
 def _convert_restart(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> dict[str, Any]:
-    """Return the ECS `restartPolicy`; {} for a job, or if no policy is stated.
+    """Return the ECS `restartPolicy`; {} for a job, or if no policy is set.
 
     `on-failure` ignores exit code 0. A limit on attempts is reported as dropped.
     """
@@ -387,7 +391,10 @@ def _convert_resources(service: ComposeService, report: ConversionReport) -> dic
 
 
 def _convert_security_options(service: ComposeService, report: ConversionReport) -> list[str]:
-    """Return `security_opt` in ECS's spellings, and report the options that ECS doesn't have."""
+    """Return `security_opt` in ECS's spellings: no-new-privileges, AppArmor and SELinux labels.
+
+    Omits `no-new-privileges:false`, and reports other options as dropped.
+    """
     options = []
     for text in service.security_opt:
         name, _, value = text.replace("=", ":", 1).partition(":")

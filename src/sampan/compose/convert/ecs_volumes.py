@@ -17,6 +17,7 @@ _INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9_-]+")
 
 
 class TaskVolumes:
+    """The volume definitions of one task, collected while its mounts are converted."""
     def __init__(self, project: Project, report: ConversionReport) -> None:
         self._project = project
         self._report = report
@@ -82,7 +83,10 @@ class TaskVolumes:
         return mount_points
 
     def _convert_named(self, key: str, volume: ComposeVolume) -> dict[str, Any]:
-        """Convert a named volume to an ECS Docker volume, and report the differences."""
+        """Return a shared `dockerVolumeConfiguration`, autoprovisioned unless external.
+
+        Reports that each host has its own copy, and that an external volume must exist.
+        """
         if volume.external:
             self._report.add_changed("", f"volumes.{key}.external", "must exist on every host")
         self._report.add_changed(

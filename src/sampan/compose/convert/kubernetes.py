@@ -98,7 +98,11 @@ def convert_to_kubernetes(
 
 
 def _report_network(scope: KubernetesScope, service: ComposeService) -> None:
-    """Report the service's network settings that Kubernetes can't express."""
+    """Report the service's network settings that Kubernetes can't express as dropped.
+
+    These are a mode other than host or bridge, endpoint settings other than aliases, and isolation
+    from the project's other networks.
+    """
     mode = service.network_mode
     if mode not in {"", "host", "bridge", "default"}:
         scope.report.add_dropped(service.name, "network_mode", f"{mode}: a pod has its own network")

@@ -210,7 +210,10 @@ def _convert_probes(report: ConversionReport, service: ComposeService) -> Manife
 
 
 def _convert_test(check: Healthcheck) -> list[str]:
-    """Convert a health check's test to the command of an exec probe."""
+    """Convert a health check's test to an exec probe's command, with dollars escaped.
+
+    A CMD-SHELL test runs in `/bin/sh -c`.
+    """
     if check.test[0] == "CMD-SHELL":
         return ["/bin/sh", "-c", *_escape_args(check.test[1:])]
     return _escape_args(check.test[1:])

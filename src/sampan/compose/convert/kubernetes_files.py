@@ -68,7 +68,10 @@ class FileManifests:
         return name
 
     def _read_content(self, file_object: FileObject) -> bytes | None:
-        """Return a secret's or config's content, or None if it is unavailable."""
+        """Return a secret's or config's content, from its file or inline.
+
+        Returns None for a driver, an unreadable file or an unset environment variable.
+        """
         if file_object.driver:
             return None
         if file_object.file:

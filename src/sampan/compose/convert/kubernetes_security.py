@@ -22,7 +22,11 @@ HANDLED = frozenset(
 
 
 def make_container_context(service: ComposeService, report: ConversionReport) -> Manifest:
-    """Build the Kubernetes `securityContext` of a service's container."""
+    """Build the non-empty members of the `securityContext` of a service's container.
+
+    Covers `security_opt`, the numeric user and group, capabilities without `CAP_`, `privileged` and
+    `read_only`. Reports names and unsupported options as dropped.
+    """
     security_context = _convert_options(service, report) | _convert_user(service, report)
     added = [capability.removeprefix("CAP_") for capability in service.cap_add]
     dropped = [capability.removeprefix("CAP_") for capability in service.cap_drop]

@@ -110,7 +110,8 @@ class PodVolumes:
     def _add_claim(self, mount: VolumeMount) -> None:
         """Mount a subdirectory of a volume's claim; its root if external or `volumes_at_root`.
 
-        New file systems have a `lost+found`, and databases want an empty directory.
+        New file systems have a `lost+found`, and databases need an empty directory. Appends the
+        mount's `subpath`. Without `nocopy`, reports that the image's files are not copied.
         """
         options = mount.volume
         directories = [options.subpath] if options and options.subpath else []

@@ -35,7 +35,11 @@ _POLICY_REASONS = {
 def make_workload(
     scope: KubernetesScope, files: FileManifests, service: ComposeService
 ) -> Manifest:
-    """Build the Deployment, DaemonSet or Job that runs a service."""
+    """Build the Deployment, DaemonSet or Job that runs a service.
+
+    `deploy.labels` become its labels or annotations. Adds the ConfigMaps and Secrets that it uses
+    to `files`, and differences to the report.
+    """
     kind = _choose_kind(scope, service)
     name = scope.services.allocate(service.name)
     labels, annotations = _split_labels(
@@ -182,7 +186,11 @@ def _report_dropped_policies(
 def _make_template(
     scope: KubernetesScope, files: FileManifests, service: ComposeService, kind: str
 ) -> Manifest:
-    """Build the pod template, metadata and spec, of a service's workload."""
+    """Build the pod template, `metadata` and `spec`, of a service's workload.
+
+    The service's labels and annotations go to the metadata, with the selector; invalid keys are
+    reported as dropped.
+    """
     labels, annotations = _split_labels(scope.report, service, "labels", dict(service.labels))
     for name, text in service.annotations.items():
         if is_label_key(name):
@@ -202,7 +210,7 @@ def _make_pod(
 ) -> Manifest:
     """Build the pod spec: the service's container, init containers, volumes and pod settings.
 
-    Disables service links. A Job's pod restarts `OnFailure` if a policy other than "no" is stated,
+    Disables service links. A Job's pod restarts `OnFailure` if a policy other than "no" is set,
     and otherwise `Never`.
     """
     volumes = PodVolumes(scope, files, service)

@@ -50,6 +50,7 @@ class UniqueLabels:
 
 
 def is_label_key(text: str) -> bool:
+    """Return whether the text is a valid Kubernetes label key: `[DOMAIN/]NAME`."""
     domain, slash, name = text.rpartition("/")
     if slash and (len(domain) > 253 or not _DOMAIN.match(domain)):
         return False
@@ -57,6 +58,7 @@ def is_label_key(text: str) -> bool:
 
 
 def is_label_value(text: str) -> bool:
+    """Return whether the text is a valid Kubernetes label value, which may be empty."""
     return not text or bool(_LABEL_NAME.match(text))
 
 

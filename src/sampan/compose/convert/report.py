@@ -79,7 +79,7 @@ class ConversionReport:
         return ["".join(char if char.isprintable() else " " for char in text) for text in texts]
 
     def to_dicts(self) -> list[dict[str, str]]:
-        """Return the entries as dicts, for JSON."""
+        """Return the entries as dicts of `service`, `key`, `kind` and `reason`."""
         return [
             {"service": e.service, "key": e.key, "kind": e.kind, "reason": e.reason}
             for e in self.entries

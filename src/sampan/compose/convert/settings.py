@@ -35,7 +35,7 @@ class ServiceLimits(LightRecord, frozen=True, kw_only=True):
 
 
 class ResolvedRestartPolicy(LightRecord, frozen=True, kw_only=True):
-    """A restart policy: `condition` is no, any or on-failure; `stated` if the file sets it."""
+    """A restart policy: `condition` is no, any or on-failure; `is_explicit` if the file sets it."""
 
     condition: str = "any"
     attempts: int | None = None
@@ -90,7 +90,10 @@ def _count_gpus(service: str, key: str, request: RequestedDevices, report: Conve
 
 
 def read_restart(service: ComposeService) -> ResolvedRestartPolicy:
-    """Return a service's restart policy, from `deploy.restart_policy` or `restart`."""
+    """Return a service's restart policy, from `deploy.restart_policy` or else `restart`.
+
+    `always`, `unless-stopped` and no policy all have the condition "any".
+    """
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None and policy.condition:
         condition = "no" if policy.condition == "none" else policy.condition

@@ -78,9 +78,9 @@ def _expand_key_values(value: Any, path: KeyPath, expander: LongSyntaxExpander) 
 
 
 def _expand_depends_on(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert `depends_on` to its long form; the default is `service_started` and required.
+    """Convert `depends_on` to its long form, in place if it is a mapping.
 
-    Raises BadKey for an entry that is not a mapping.
+    The default is `service_started` and required. Raises BadKey for an entry that is not a mapping.
     """
     if isinstance(value, list):
         value = {name: {} for name in value}
@@ -93,7 +93,7 @@ def _expand_depends_on(value: Any, path: KeyPath, expander: LongSyntaxExpander) 
 
 
 def _expand_env_file(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
-    """Convert `env_file` to a list of mappings with `path` and `required`."""
+    """Convert `env_file` to a list of mappings with `path` and `required` (default true)."""
     env_files = []
     for entry in [value] if isinstance(value, str | dict) else value or ():
         long_form = {"path": entry} if isinstance(entry, str) else entry

@@ -16,7 +16,10 @@ _INVALID = "invalid compose project"
 
 
 def check_project(project: Project) -> None:
-    """Raise BadKey at the first undefined reference, contradiction or dependency cycle."""
+    """Raise BadKey at the first undefined reference, contradiction or dependency cycle.
+
+    Also raises for a secret that is not external and has neither `file` nor `environment`.
+    """
     for name in sorted(project.services):
         service = project.services[name]
         for key, problem in _list_errors(project, service):
@@ -38,7 +41,11 @@ def check_project(project: Project) -> None:
 
 
 def _list_errors(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
-    """Yield (key, message) for each validation error in the service."""
+    """Yield (key, message) for each validation error in the service.
+
+    Checks its image or build, network mode, references (also those of `pre_start` hooks), job
+    triggers, limits, replica count, health test, watch targets and mount targets.
+    """
     name = service.name
     if service.build is None and not service.image and service.provider is None:
         text = f'service "{name}" has neither an image nor a build context specified'
@@ -162,7 +169,10 @@ def _list_limit_errors(service: ComposeService) -> Iterator[tuple[str, str]]:
 
 
 def _list_count_errors(service: ComposeService) -> Iterator[tuple[str, str]]:
-    """Yield (key, message) for each error in a service's `scale` and replica count."""
+    """Yield (key, message) for each error in a service's `scale` and replica count.
+
+    These are differing or negative counts, and a `container_name` with several replicas.
+    """
     name = service.name
     replicas = service.deploy.replicas if service.deploy else None
     if service.scale is not None and replicas is not None and service.scale != replicas:

@@ -112,7 +112,10 @@ def _decode_value(kind: Any, value: Any, path: KeyPath) -> Any:
 
 
 def _decode_item(kind: Any, value: Any, path: KeyPath) -> Any:
-    """Decode one item of a collection as `kind`; null becomes ""."""
+    """Decode one item of a collection as `kind`; null becomes "".
+
+    For `str`, numbers and booleans are formatted as text.
+    """
     if kind is str and isinstance(value, int | float):
         return format_scalar(value)
     decoded = _decode_value(kind, value, path)

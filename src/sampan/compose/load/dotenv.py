@@ -106,7 +106,11 @@ class _Parser:
         return self._values.get(name) if value is None else value
 
     def parse(self) -> None:
-        """Parse all assignments of the `.env` text into the parser's values."""
+        """Parse all assignments of the `.env` text into the parser's values.
+
+        A bare name gets its value from the outer lookup, and is skipped if unset there. Raises
+        BadLine and the errors of `substitute`.
+        """
         self._consume(_BLANKS_AND_COMMENTS)
         while self._position < len(self._text):
             self._consume(_EXPORT)

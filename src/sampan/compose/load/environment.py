@@ -77,7 +77,11 @@ def list_interpreted_variables(
 def _read_env_file(
     file: EnvFile, variables: dict[str, str], lookup: Lookup, warn: MessageCallback
 ) -> None:
-    """Add a file's entries to `variables`. Raises FileMissing if a required file is missing."""
+    """Add a file's entries to `variables`, warning of unset variables that it refers to.
+
+    A missing file raises FileMissing if it is required, and is skipped otherwise. Raises
+    InvalidArgument if the file is invalid.
+    """
     path = Path(file.path)
     if not path.exists():
         if file.required:
@@ -96,7 +100,8 @@ def _read_env_file(
 def resolve_labels(service: ComposeService, *, discard: bool) -> ComposeService:
     """Return the service with its label files merged in; its own `labels` win.
 
-    `discard` clears `label_file`. Raises InvalidArgument if a label file is missing or invalid.
+    `discard` clears `label_file`. Raises InvalidArgument if a label file is missing or invalid, or
+    has an incomplete access control label.
     """
     labels: dict[str, str] = {}
     texts: dict[str, str] = {}

@@ -281,7 +281,10 @@ def _unify_replicas(project: Project) -> Project:
 def _resolve_service_files(
     project: Project, options: LoadOptions, diagnostics: LoadDiagnostics
 ) -> dict[str, ComposeService]:
-    """Return the services with their label files and, if requested, env files merged in."""
+    """Return the services with their label files and, if requested, env files merged in.
+
+    Adds warnings about empty label files and unset variables to `diagnostics`.
+    """
     services = {}
     for name, service in project.services.items():
         label_files = service.label_file

@@ -91,6 +91,7 @@ def _to_mapping(value: Any, default: Any = None) -> dict[str, Any]:
 
 
 def _merge_mappings(base: Any, override: Any, path: KeyPath) -> Any:
+    """Merge two mappings; a list of names counts as a mapping from each name to None."""
     return merge(_to_mapping(base), _to_mapping(override), path)
 
 

@@ -25,7 +25,10 @@ class PathResolver:
             parent[key] = step(self, parent[key], path)
 
     def resolve_path(self, value: Any, path: KeyPath) -> Any:
-        """Return a path with `~` expanded, resolved against the base."""
+        """Return a path with `~` expanded, resolved against the base.
+
+        An absolute or empty path, and a value that is not a string, are returned unchanged.
+        """
         if not isinstance(value, str) or not value:
             return value
         if value.startswith("~") and self._home:

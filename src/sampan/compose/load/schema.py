@@ -163,7 +163,10 @@ class _Validator:
     def _check_list(
         self, schema: dict[str, Any], value: list[Any], path: KeyPath
     ) -> Iterator[SchemaViolation]:
-        """Yield a list's schema violations: invalid items and forbidden duplicates."""
+        """Yield a list's schema violations: invalid items and forbidden duplicates.
+
+        If duplicates are allowed, sets `has_duplicates` instead.
+        """
         items = schema.get("items")
         if items:
             for index, item in enumerate(value):
@@ -177,7 +180,10 @@ class _Validator:
     def _check_alternatives(
         self, schema: dict[str, Any], value: Any, path: KeyPath
     ) -> Iterator[SchemaViolation]:
-        """Yield a value's violations of the schema's `oneOf` and `anyOf`."""
+        """Yield a value's violations of the schema's `oneOf` and `anyOf`.
+
+        If no branch matches, yields those of all branches. `oneOf` also fails if several match.
+        """
         for keyword in ("oneOf", "anyOf"):
             branches = schema.get(keyword)
             if not branches:

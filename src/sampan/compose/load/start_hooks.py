@@ -13,9 +13,10 @@ _REPLACED_KEYS = ("command", "entrypoint")
 
 
 def list_hook_containers(service: ComposeService) -> list[ComposeService]:
-    """Return each hook as a service. It has only its own volumes, and no fixed addresses.
+    """Return each `pre_start` hook as a service: the hook's keys merged over the service's.
 
-    Raises BadKey.
+    Volumes, network settings such as addresses, ports, the build, dependencies, the health check
+    and hooks are not inherited. Raises BadKey.
     """
     if not service.pre_start:
         return []

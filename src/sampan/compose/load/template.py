@@ -105,7 +105,8 @@ def substitute(
 ) -> str:
     """Interpolate `text`, calling `on_unset` for each variable with no value and no default.
 
-    Raises BadInterpolation for invalid syntax, and RequiredVariableMissing if a `?` check fails.
+    Raises BadInterpolation for invalid syntax or nesting beyond MAX_DEPTH, and
+    RequiredVariableMissing if a `?` check fails.
     """
     if "$" not in text:
         return text

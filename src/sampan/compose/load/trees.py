@@ -35,7 +35,7 @@ class LoadDiagnostics:
 
     def __init__(self) -> None:
         self.version = ""  # the obsolete key `version`, which stacks still use
-        self.contents: dict[tuple[str, str], str] = {}  # see TreeLoader._load_included
+        self.contents: dict[tuple[str, str], str] = {}  # included secrets and configs
         self.files: set[str] = set()  # the Compose files and env files that were read
         self._documents: list[YamlDocument] = []
         self._warnings: dict[str, None] = {}
@@ -67,7 +67,11 @@ class LoadDiagnostics:
         return located_error
 
     def _locate(self, error: BadKey, prefix: str, file: str) -> ComposeError:
-        """Attach the file and line of the bad key, or of its nearest parent, to the error."""
+        """Return the error with the file and line of the bad key, or of its nearest parent.
+
+        Searches the latest documents first, only those of `file` if it is given. Without a match,
+        uses `file` or the last document's file, with no line.
+        """
         for length in range(len(error.path), 0, -1):
             start = error.path[:length]
             for document in reversed(self._documents):
@@ -85,6 +89,7 @@ class TreeOptions(LightRecord, frozen=True, kw_only=True):
 
 
 class TreeLoader:
+    """Loads and merges Compose files, caching their documents and `extends` bases."""
     def __init__(self, options: TreeOptions, diagnostics: LoadDiagnostics) -> None:
         self._options = options
         self._diagnostics = diagnostics
@@ -181,7 +186,10 @@ class TreeLoader:
     def _validate(
         self, tree: Any, document: YamlDocument, *, allow_duplicates: bool = False
     ) -> bool:
-        """Validate a tree against the schema; return whether duplicates were tolerated."""
+        """Validate a tree against the schema; return whether duplicates were tolerated.
+
+        Raises ComposeError with the file and line.
+        """
         try:
             return schema.validate(tree, allow_duplicates=allow_duplicates)
         except BadKey as error:
@@ -227,7 +235,11 @@ class TreeLoader:
         return self._make_canonical(merged)
 
     def _make_canonical(self, tree: dict[str, Any]) -> dict[str, Any]:
-        """Expand a tree's short syntax, and drop empty and redefined entries."""
+        """Expand a tree's short syntax in place, and drop empty `dns` and redefined entries.
+
+        Records the expander's warnings. Without interpolation, unparsable values are left
+        unchanged.
+        """
         expander = LongSyntaxExpander(lenient=not self._options.interpolate)
         tree = expander.expand(tree)
         for warning in expander.warnings:

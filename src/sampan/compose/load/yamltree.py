@@ -105,7 +105,7 @@ class YamlDocument:
 
 
 def read_documents(text: str, file: str) -> Iterator[YamlDocument]:
-    """Yield the documents of `text`. Raises BadSyntax."""
+    """Yield the documents of `text`. Raises BadSyntax, also above MAX_NODES expanded nodes."""
     try:
         try:
             nodes = list(_read_nodes(_UntaggedComposer(text)))
@@ -197,7 +197,7 @@ class _Builder:
             self._ancestors.discard(id(node))
 
     def _build_sequence(self, node: Any, path: KeyPath) -> list[Any]:
-        """Convert a YAML sequence to a list, recording each item's line."""
+        """Convert a YAML sequence to a list without `!reset` items, recording each item's line."""
         sequence = []
         for index, item in enumerate(node.value):
             item_path = (*path, str(index))
@@ -208,7 +208,10 @@ class _Builder:
         return sequence
 
     def _build_mapping(self, node: Any, path: KeyPath) -> dict[str, Any]:
-        """Convert a YAML mapping to a dict, applying `<<` merges and rejecting duplicate keys."""
+        """Convert a YAML mapping to a dict without `!reset` values, recording each key's line.
+
+        Applies `<<` merges. Raises BadSyntax for a duplicate key.
+        """
         mapping: dict[str, Any] = {}
         lines: dict[str, int] = {}
         merges = []

@@ -89,7 +89,8 @@ class LifecycleHook(ModelRecord, frozen=True, kw_only=True):
 class StartHook(ModelRecord, frozen=True, kw_only=True):
     """A hook before the start, which runs in a container of its own.
 
-    `written` has all of the hook's keys, which may be any that describe a container.
+    `written` is the hook's raw mapping from the file, with all its keys, which may be any that
+    describe a container.
     """
 
     command: tuple[str, ...] | None = None

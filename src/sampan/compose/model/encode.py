@@ -41,6 +41,7 @@ _BINARY_TAG = "tag:yaml.org,2002:binary"
 
 
 def to_json(value: Any, *, compact: bool = False, indent_width: int = 2) -> str:
+    """Encode a value as indented JSON, or on one line if `compact`, without a final newline."""
     return _encode_json(value, None if compact else "", " " * indent_width)
 
 
@@ -145,7 +146,10 @@ def _format_scalar(value: Any) -> tuple[str, str | None]:
 
 
 def _choose_style(text: str) -> str | None:
-    """Choose a string's YAML style: quoted if ambiguous, a block if it has newlines."""
+    """Return a string's YAML style: a double quote if ambiguous, "|" if multiline, else None.
+
+    It is ambiguous if it reads as another type in YAML 1.1 or 1.2, or has characters above U+FFFF.
+    """
     ambiguous = (
         not isinstance(parse_plain_scalar(text), str)
         or text in _YAML_1_1_BOOLS

@@ -22,6 +22,7 @@ else:
 
 
 def hash_service(service: ComposeService) -> str:
+    """Return the hex SHA-256 of `render_hashed_service`, the service's config hash."""
     return hash_bytes(render_hashed_service(service).encode())
 
 

@@ -89,6 +89,7 @@ class Float32(float):
 
     @classmethod
     def parse(cls, value: object) -> "Float32":
+        """Parse a number and round it to single precision. Raises InvalidArgument."""
         try:
             return cls(struct.unpack("f", struct.pack("f", float(str(value))))[0])
         except ValueError as error:

@@ -35,7 +35,11 @@ _DURATION_KEYS = ("drain", "timeout", "monitor")
 
 
 def read_update_settings(project: Project, service: ComposeService) -> dict[str, str]:
-    """Return the service's update settings; {} if it has none. Raises InvalidArgument."""
+    """Return the service's update settings; {} if it has none.
+
+    Its `x-sampan` overrides its labels, which override the project's `x-sampan`. Raises
+    InvalidArgument for an invalid key or value.
+    """
     settings = _read_extension_settings(project.extensions)
     settings |= _read_label_settings(service)
     settings |= _read_extension_settings(service.extensions)
@@ -56,7 +60,10 @@ def is_updated_by_engine(project: Project, service: ComposeService, *, by_defaul
 
 
 def is_atomic(project: Project, *, by_default: bool) -> bool:
-    """Return whether a failure is to roll back the whole project: any service can ask for that."""
+    """Return whether a failure rolls back the whole project.
+
+    That is so with `by_default`, or if any service has `on-failure: rollback`.
+    """
     settings = (read_update_settings(project, service) for service in project.services.values())
     return by_default or any(
         service_settings.get(ON_FAILURE) == "rollback" for service_settings in settings

@@ -15,7 +15,8 @@ async def run_shielded(action: Callable[[], Awaitable[object]], *, what: str) ->
     """Await `action()` even if the caller is being cancelled, for 10 s at most; log a failure.
 
     On timeout, the action is cancelled and not awaited. Work that hangs in a thread, such as an
-    unmount, is left running.
+    unmount, is left running. A cancellation of the caller is raised after the wait. `what` names
+    the action in the log.
     """
     work = asyncio.ensure_future(_await_logging_errors(action, what))
     await await_completion(asyncio.ensure_future(asyncio.wait([work], timeout=CLEANUP_TIMEOUT_S)))
@@ -33,7 +34,7 @@ async def _await_logging_errors(action: Callable[[], Awaitable[object]], what: s
 
 
 def call_logging_errors(action: Callable[..., object], *args: object, what: str) -> None:
-    """Call `action`, and log its failure instead of raising it."""
+    """Call `action(*args)`, and log its failure under the name `what` instead of raising it."""
     try:
         action(*args)
     except Exception:

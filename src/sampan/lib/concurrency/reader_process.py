@@ -42,8 +42,9 @@ async def run_reader(
 ) -> bytes:
     """Run `module`, whose main calls `serve_reader`, and return its JSON output.
 
-    `feed` writes the process's standard input, in a thread; its error takes precedence. If the
-    process fails, raises ReaderFailed with the last line of its stderr, or with the CPU time limit.
+    `write_input` writes the process's standard input, in a thread; its error takes precedence. If
+    the process fails, raises ReaderFailed with the last line of its stderr, or with the CPU time
+    limit.
     """
     command = [sys.executable, "-P", "-m", module, *arguments]
     read_fd, write_fd = os.pipe()
@@ -72,7 +73,7 @@ async def run_reader(
 
 
 def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
-    """Let `feed` write to the child's input `file`, then close it; ignore a broken pipe."""
+    """Let `write_input` write to the child's input `file`, then close it; ignore a broken pipe."""
     with suppress(BrokenPipeError), file:  # the reader needs no more input
         if feed is not None:
             feed(file)

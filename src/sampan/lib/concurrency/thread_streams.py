@@ -125,7 +125,9 @@ async def stream_from_thread(
 ) -> AsyncGenerator[bytes, None]:
     """Run `write(out)` in a thread and yield what it writes; its failure is raised at the end.
 
-    Output longer than a chunk goes to `direct_sink` instead, if that can be opened.
+    Output longer than a chunk goes to `direct_sink` instead, if that can be opened; the sink is
+    closed afterwards. If the reader stops early, the thread's writes fail and the thread is
+    awaited.
     """
     out = _ThreadWriter(has_direct_sink=direct_sink is not None)
 

@@ -9,7 +9,7 @@ _PT_INTERP = 3
 
 
 def is_static(path: Path) -> bool:
-    """Return whether a file is a 64-bit program that needs no dynamic loader."""
+    """Return whether a file is a 64-bit ELF program without a dynamic loader. Raises OSError."""
     program = path.read_bytes()
     if not program.startswith(_ELF_64):
         return False

@@ -23,7 +23,11 @@ _LOST_AND_FOUND = "lost+found"
 
 
 class RootLayout(Struct, frozen=True, kw_only=True):
-    """A program's entries in its root. It must create `patterns` and `marked` entries private."""
+    """A program's entries in its root.
+
+    The program itself must create the entries of `patterns` and `directory_markers` with private
+    modes.
+    """
 
     mode: int  # the root's mode, if it contains nothing else
     folders: tuple[str, ...] = ()
@@ -72,7 +76,7 @@ def make_root_private(root: Path, layout: RootLayout, *, owner: int = -1) -> Non
 
 
 def _is_program_entry(path: Path, layout: RootLayout) -> bool:
-    """Return whether the layout matches the name; a `marked` directory needs matching content."""
+    """Return whether the layout matches the name, or the content for `directory_markers`."""
     if path.name in layout.marked:
         return any(any(path.glob(name)) for name in layout.marked[path.name])
     names = (*layout.folders, *layout.files, *layout.patterns)
@@ -80,7 +84,7 @@ def _is_program_entry(path: Path, layout: RootLayout) -> bool:
 
 
 def _is_unused(path: Path, layout: RootLayout) -> bool:
-    """Return whether a path is an empty directory that the program may have created."""
+    """Return whether a path is an empty `directory_markers` directory of the current user."""
     is_named = path.name in layout.marked and path.is_dir()
     return is_named and path.stat().st_uid == os.geteuid() and not any(path.glob("*"))
 

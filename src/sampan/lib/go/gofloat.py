@@ -4,7 +4,10 @@ import math
 
 
 def format_float(value: float, min_exponent: int = -4, max_exponent: int = 6) -> str:
-    """Format a float as Go's %g, with an exponent outside [`min_exponent`, `max_exponent`)."""
+    """Format a float as Go's %g, with an exponent outside [`min_exponent`, `max_exponent`).
+
+    Non-finite values are "+Inf", "-Inf" and "NaN".
+    """
     if not math.isfinite(value):
         return {"inf": "+Inf", "-inf": "-Inf"}.get(str(value), "NaN")
     text = repr(value)

@@ -24,7 +24,10 @@ def now_ns() -> int:
 
 
 def format_ns(time_ns: int, *, fixed: bool = False) -> str:
-    """Format a timestamp as RFC 3339 in UTC; with `fixed` the fraction keeps all nine digits."""
+    """Format a timestamp as RFC 3339 in UTC; 0 gives Go's zero time.
+
+    Trailing zeros of the fraction are dropped, unless `fixed` is set.
+    """
     if time_ns == 0:
         return ZERO_TIME
     seconds, fraction = divmod(time_ns, NANOS)

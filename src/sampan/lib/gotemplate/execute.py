@@ -230,7 +230,7 @@ class Execution:
     def _short_circuit(
         self, name: str, operands: Sequence[TemplateNode], dot: object, piped: object
     ) -> object:
-        """Evaluate `and` or `or` lazily, and return the argument that decides it."""
+        """Evaluate `and` or `or` lazily; return the argument that decides it, or else the last."""
         value: object = NO_VALUE
         for argument in operands:
             value = self._evaluate(argument, dot)

@@ -61,7 +61,11 @@ def _format_value(options: str, verb: str, value: object) -> str:
 
 
 def _format_unpadded(flags: str, verb: str, value: object, precision: str | None) -> str | None:
-    """Format a value without padding; return None if the verb doesn't fit its type."""
+    """Format a value without padding; return None if the verb doesn't fit its type.
+
+    `%T` and `%v` fit every value. A precision truncates a string, and the `+` flag applies only to
+    `%d`.
+    """
     if verb == "T":
         return get_go_type_name(value)
     if isinstance(value, str):

@@ -140,7 +140,10 @@ def _join(values: object, separator: object) -> str:
 
 
 def _pad(value: object, before: object, after: object) -> str:
-    """Put `before` and `after` spaces around the value's text, unless it is empty."""
+    """Put `before` and `after` spaces around the value's text.
+
+    Returns the text unchanged if it is empty or either count is not an integer.
+    """
     text = format_go_value(value)
     if not text or not isinstance(before, int) or not isinstance(after, int):
         return text

@@ -140,7 +140,10 @@ class _Parser:
         return BlockNode(offset, keyword, pipeline, body, otherwise)
 
     def _parse_declaration(self) -> tuple[list[str], bool]:
-        """Consume any variables before `:=` or `=`; return them and whether it was `:=`."""
+        """Consume any variables before `:=` or `=`; return them and whether it was `:=`.
+
+        Without a declaration or assignment, consumes nothing and returns ([], False).
+        """
         start = self._index
         names: list[str] = []
         while True:

@@ -23,7 +23,10 @@ def format_option(name: str, short: str, kind: str) -> str:
 
 
 def lay_out_options(entries: Sequence[tuple[str, str]]) -> list[str]:
-    """Lay out pairs of option and explanation in two columns."""
+    """Return the lines of a two-column table of options and wrapped explanations.
+
+    Lines have WIDTH columns, but the explanations get at least MIN_DESCRIPTION_WIDTH.
+    """
     column = max((len(option) for option, _ in entries), default=0) + 3
     lines = []
     for option, text in entries:
@@ -45,6 +48,7 @@ def wrap(text: str, width: int) -> list[str]:
 
 
 def _wrap_words(words: Iterable[str], width: int) -> list[str]:
+    """Fill lines of at most `width` with the words; always return at least one line."""
     lines = []
     line = ""
     for word in words:

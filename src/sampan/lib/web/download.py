@@ -32,7 +32,8 @@ async def open_url(
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     """GET a URL, follow redirects, and yield the response, whatever its status, for bodies.py.
 
-    Raises aiohttp.ClientError, TimeoutError, OSError and ValueError.
+    Uses the environment's proxies, and sends `authorization` only to the URL's own origin. Raises
+    aiohttp.ClientError (TooManyRedirects after 10 redirects), TimeoutError, OSError and ValueError.
     """
     proxies = read_proxies(os.environ)
     target = original = parse_url(url)

@@ -1,12 +1,12 @@
 """The reapers: they remove unwanted tasks and old history, and orphan the tasks of lost nodes.
 
-    ServiceRemoval   a service is gone: its tasks are desired remove
+    ServiceRemoval   a service was removed: its tasks get the desired state remove
     TaskReaper       desired remove, and nothing of it is left on a node: deleted; so is a task that
-                     shall stop before it had a node (its version was replaced)
-    HistoryReaper    of each slot the newest tasks are kept (TaskHistoryRetentionLimit)
+                     was shut down before its assignment (its version was replaced)
+    HistoryReaper    retains only the newest tasks of each slot (TaskHistoryRetentionLimit)
     OrphanReaper     the node is gone, or down for 24 hours: observed orphaned
 
-A service's history is at least one longer than its restart attempts: they are counted in it.
+A service's history is at least one longer than its restart attempts: attempts are counted from it.
 """
 
 from collections.abc import Iterable, Iterator
@@ -96,6 +96,7 @@ def _can_delete(task: Task) -> bool:
 
 
 class HistoryReaper(Reconciler[SlotKey]):
+    """Deletes the oldest finished tasks of each slot. Keys are slot keys."""
     def list_initial_keys(self) -> Iterable[SlotKey]:
         """Return the keys (a service's slot or node) of all tasks, to plan at the start."""
         return {get_slot_key(task) for task in self.tables.all(Task)}
@@ -114,7 +115,8 @@ class HistoryReaper(Reconciler[SlotKey]):
         """Plan the deletion of the slot's oldest finished tasks beyond the history limit.
 
         The limit counts unfinished tasks too, and is at least one more than the restart attempts.
-        For a job, only the current iteration is considered.
+        For a job, only the current iteration is considered. Plans nothing if the service is gone or
+        the limit is negative.
         """
         service = self.tables.find(Service, key[0])
         limit = get_history_limit(self.tables)
@@ -138,7 +140,7 @@ class HistoryReaper(Reconciler[SlotKey]):
 
 
 def get_history_limit(tables: Tables) -> int:
-    """Return how many tasks are remembered in each slot; below 0 means all."""
+    """Return how many tasks are retained per slot, 5 by default; below 0 means all."""
     cluster = tables.cluster
     limit = cluster.spec.Orchestration.TaskHistoryRetentionLimit if cluster else None
     return DEFAULT_HISTORY_LIMIT if limit is None else limit

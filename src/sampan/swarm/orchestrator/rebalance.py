@@ -43,8 +43,9 @@ class Rebalancer(Reconciler[str]):
     def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan at most one task move that improves the service's spread.
 
-        Requeues the key instead if the service is not stable or a task is newer than the label's
-        interval.
+        Requeues the key instead if `find_move_blocker` gives a reason, or a task is newer than the
+        label's interval. A node whose state changed within that interval is not a target; the key
+        is requeued for when it becomes one.
         """
         service = self.tables.find(Service, key)
         interval_ns = get_rebalance_ns(service.spec) if service else 0

@@ -66,7 +66,8 @@ class ReplicatedServices(SlotOrchestrator[str]):
     def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan new and removed tasks to match the replica count, and request updates if needed.
 
-        The history of surplus and unoccupied slots is removed too.
+        The history of surplus and unoccupied slots is removed too. Plans nothing for a missing or
+        non-replicated service.
         """
         service = self.tables.find(Service, key)
         if service is None or get_mode(service.spec) != Mode.REPLICATED:

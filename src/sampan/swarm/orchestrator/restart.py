@@ -116,8 +116,8 @@ class Restarter(Reconciler[str]):
 
         Registers the successor's start delay with the starter; a drained node causes no delay. A
         task that failed before it was started is requeued until its own delay has passed. A
-        superseded task gets no successor. Skips completed job tasks, and global tasks on unusable
-        nodes.
+        superseded task gets no successor. A task with moving volumes on a live node is not shut
+        down if it has a successor. Skips completed job tasks, and global tasks on unusable nodes.
         """
         task = self.tables.find(Task, key)
         service = self.tables.find(Service, task.service_id) if task else None

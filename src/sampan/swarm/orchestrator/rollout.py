@@ -151,7 +151,12 @@ class RollingUpdate:
         )
 
     def handle_task_event(self, task: Task, *, is_removed: bool) -> None:
-        """Record a new task's progress. A failure may pause or roll back the update."""
+        """Record the progress of a task that this update tracks; ignore other tasks.
+
+        Wakes the task's worker once the task runs, terminates, is removed or is no longer desired.
+        A termination other than a shutdown counts as a failure, which may pause or roll back the
+        update.
+        """
         if task.id not in self._running_since_ns:
             return
         if task.status.state == TaskState.RUNNING and not self._running_since_ns[task.id]:
@@ -176,7 +181,10 @@ class RollingUpdate:
         return not self.stopped
 
     async def record_status(self, transition: StatusTransition) -> None:
-        """Store the service as `transition` changes it, unless it was removed or has a new spec."""
+        """Store the service as `transition` changes it, retrying store errors indefinitely.
+
+        Does nothing if `transition` returns None, or the service was removed or has a new spec.
+        """
 
         def plan() -> list[Change]:
             service = self._store.tables.find(Service, self.service.id)
@@ -334,7 +342,11 @@ class RollingUpdate:
         return is_dirty(self.service, task, self._store.tables)
 
     async def _apply_with_retry(self, plan: Callable[[], list[Change]]) -> bool:
-        """Plan and write changes, retrying all store errors; return whether there were any."""
+        """Write the changes from `plan`, and return whether there were any.
+
+        After any store error, sleeps and plans again, indefinitely. Logs errors other than
+        conflicts and Unavailable.
+        """
         while True:
             changes = plan()
             if not changes:

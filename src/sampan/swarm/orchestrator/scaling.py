@@ -2,7 +2,7 @@
 
 The count is `replicas * mean load / target load`, within the service's bounds and with a 10%
 tolerance. With several targets, the highest count wins. Scaling up is immediate and at most doubles
-the count. Scaling down waits until demand has been lower for all of `calm_ns`, and then uses that
+the count. Scaling down waits until demand has been lower for the whole cooldown, and then uses that
 period's peak.
 """
 
@@ -30,8 +30,7 @@ class Scaling(Struct, frozen=True):
     """A service's autoscaling settings.
 
     The per-task targets are `cpu` (percent of the limit, or of one CPU) and `requests` (connections
-    per second). 0 disables a target. `least` and `most` bound the replica count, and `calm_ns` is
-    the cooldown before scaling down.
+    per second). 0 disables a target. `cooldown_ns` applies only to scaling down.
     """
 
     least: int
@@ -46,13 +45,17 @@ class Scaling(Struct, frozen=True):
 
     @property
     def targets(self) -> dict[str, int]:
-        """Return the target load of one task by metric, for the metrics that have one."""
+        """Return the target load of one task by unit, omitting disabled targets."""
         targets = {CPU: self.cpu, REQUESTS: self.requests}
         return {unit: target for unit, target in targets.items() if target}
 
 
 def compute_replicas(scaling: Scaling, count: int, loads: Loads) -> tuple[int, str]:
-    """Return the required replica count and the reason. Each target needs at least one load."""
+    """Return the required replica count, within the bounds, and the reason.
+
+    The reason is the deciding load, formatted by `describe_load`. Each target needs at least one
+    load.
+    """
     proposals = []
     for unit, target in scaling.targets.items():
         mean = sum(loads[unit]) / len(loads[unit])
@@ -74,7 +77,8 @@ def decide_replicas(
     """Return the new replica count and status.
 
     A count outside the bounds is clamped immediately. Otherwise nothing changes without loads, or
-    within STABILIZATION_NS of the last change.
+    within STABILIZATION_NS of the last change. During the cooldown, the status records when demand
+    dropped and its peak since then.
     """
     bounded = scaling.clamp(count)
     if bounded != count:

@@ -45,7 +45,7 @@ class TaskStarter(Reconciler[str]):
         self._delays[task_id] = delay_ns
 
     def forget(self, task_id: str) -> None:
-        """Drop the start delay that was set for the task."""
+        """Drop the task's start delay and recorded creation time, if any."""
         self._delays.pop(task_id, None)
         self._created_ns.pop(task_id, None)
 
@@ -80,7 +80,10 @@ class TaskStarter(Reconciler[str]):
         return ()
 
     def measure_delay_ns(self, task: Task) -> int:
-        """Return the remaining delay of a task that is desired ready, even if it terminated."""
+        """Return the remaining start delay of a task that is desired ready, even if it terminated.
+
+        The result is 0 or negative once the delay has passed.
+        """
         delay_ns = self._delays.get(task.id, get_restart_policy(task.spec).delay_ns)
         return delay_ns - self._measure_age_ns(task)
 

@@ -123,7 +123,11 @@ class Updates:
                 rolling.task = group.create_task(self._run_update(rolling))
 
     async def _run_update(self, rolling: RollingUpdate) -> None:
-        """Run one update and store its status; log errors. Repeats if slots became dirty."""
+        """Run one update, and store its started and completed status.
+
+        Logs a SampanError. Afterwards, unregisters the update, and requests another if slots became
+        dirty.
+        """
         service_id = rolling.service.id
         try:
             if rolling.dirty:
@@ -139,7 +143,11 @@ class Updates:
         self._restart_if_dirty(rolling)
 
     def _restart_if_dirty(self, rolling: RollingUpdate) -> None:
-        """Start another round for slots that became dirty during the update."""
+        """Request another update if the service has dirty slots after this one.
+
+        Does nothing if the service is gone, or the update was stopped by failures or replaced no
+        slots.
+        """
         service = self._store.tables.find(Service, rolling.service.id)
         if service is None or rolling.stopped or not rolling.dirty:
             return
@@ -168,7 +176,11 @@ class SlotOrchestrator(Reconciler[Key]):
     def _plan_new_task(
         self, service: Service, old_tasks: Sequence[Task], slot: int = 0, node_id: str = ""
     ) -> ChangeGroup:
-        """Plan a slot's new task; it waits in state ready while an old one is still stopping."""
+        """Plan the creation of a slot's new task.
+
+        If an old task is still on its node, the new task is desired ready, and is registered with
+        the starter without a delay.
+        """
         must_wait = any(is_on_node(task) for task in old_tasks)
         desired = TaskState.READY if must_wait else TaskState.RUNNING
         now_ns = self.clock.now_ns()

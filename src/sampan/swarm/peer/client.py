@@ -106,7 +106,10 @@ class PeerClient:
     async def stream(
         self, address: str, path: str, body: object, *, read_timeout_s: float | None = None
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Like `download`, but yield lines, and limit the wait for the response headers."""
+        """POST `body` to a manager, and yield an iterator over the response's lines.
+
+        Raises NodeUnreachable, also if the headers take more than 20 s, or the manager's error.
+        """
         try:
             async with (
                 asyncio.timeout(STREAM_START_TIMEOUT_S) as start,

@@ -1,8 +1,8 @@
 """Calls between nodes, each declared once: its route and its caller follow from the declaration.
 
-BEAT = PeerMethod("/dispatcher/beat", HeartbeatRequest, int)
-server.add([BEAT.route(lambda node_id, beat: ...)])
-period_ns = await client.call(address, BEAT, HeartbeatRequest(session))
+HEARTBEAT = PeerMethod("/dispatcher/beat", HeartbeatRequest, int)
+server.add_routes([HEARTBEAT.route(lambda node_id, request: ...)])
+period_ns = await client.call(address, HEARTBEAT, HeartbeatRequest(session))
 """
 
 from collections.abc import Awaitable, Callable
@@ -22,8 +22,8 @@ Reply = TypeVar("Reply")
 class PeerMethod(Struct, Generic[RequestBody, Reply], frozen=True):
     """A call with one JSON value each way.
 
-    `question` is the request type (`NoneType` for no body), `reply` the response type, and `roles`
-    the node roles that may make the call.
+    `request_type` is `NoneType` for a call without a body. `roles` are the node roles that may make
+    the call.
     """
 
     path: str

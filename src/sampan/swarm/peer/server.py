@@ -3,8 +3,8 @@
 A `PeerRoute` allows `ANYONE` (no certificate), `MEMBERS` or `MANAGERS`. Its handler gets a
 `PeerCall`, and responds with one JSON value or a stream. Most routes come from a `PeerMethod`.
 
-A valid certificate is not sufficient: `admit` checks current membership, so a removed node is
-unauthenticated and a demoted manager is a worker.
+A valid certificate is not sufficient: the server also checks current membership, so a removed node
+is unauthenticated and a demoted manager is a worker.
 """
 
 import asyncio

@@ -37,7 +37,10 @@ class FilterPipeline:
         return not self._find_reason(info)
 
     def explain(self, infos: Iterable[NodeInfo]) -> str:
-        """Return "no suitable node (REASON; ...)" for these nodes, most frequent reason first."""
+        """Return "no suitable node (REASON; ...)" for these nodes, most frequent reason first.
+
+        If no node was rejected, the parentheses are omitted.
+        """
         counts = Counter(map(self._find_reason, infos))
         ranked = sorted(
             (reason for reason, _ in self._filters if counts[reason]),

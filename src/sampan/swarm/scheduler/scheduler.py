@@ -147,7 +147,8 @@ class Scheduler(Reconciler[SchedulingKey]):
     def _schedule(self, tasks: Sequence[Task]) -> Iterator[ChangeGroup]:
         """Plan a node or a pending reason for each task, preferring the node of its volumes.
 
-        Reserves the resources on the chosen nodes.
+        Reserves the resources on the chosen nodes. A task remains pending if its volumes are
+        unavailable, or if it is pinned to a node that does not fit.
         """
         first = tasks[0]
         version: ServiceVersion = (first.service_id, first.spec_version)
@@ -175,7 +176,8 @@ class Scheduler(Reconciler[SchedulingKey]):
     def _find_volume_location(self, task: Task) -> VolumeLocation | None:
         """Return the node of the task's moving volumes, or why they are unavailable.
 
-        Returns None if no node has them yet, or if the task is being moved on purpose.
+        The first volume with a node or a reason decides. Returns None if there is none, or if the
+        volume is available and the task's predecessor is marked to move.
         """
         for name, mode in map_moving_volumes(task).items():
             location = locate_volume(self.tables, task, name, mode)
@@ -188,7 +190,11 @@ class Scheduler(Reconciler[SchedulingKey]):
         return None
 
     def _confirm(self, task: Task) -> list[ChangeGroup]:
-        """Assign the task to its preassigned node if that fits, or else record why not."""
+        """Plan to assign the task to its preassigned node, and reserve its resources there.
+
+        If the node is unknown or does not fit, plans to record the reason in the task's status
+        instead.
+        """
         info = self._nodes.find(task.node_id)
         infos = [] if info is None else [info]
         pipeline = FilterPipeline(task, self.tables)

@@ -111,6 +111,7 @@ class SpreadTree:
         return info
 
     def _pick_from_branch(self, fits: NodePredicate) -> NodeInfo | None:
+        """Pick from the branch with the fewest tasks, or return None; drop exhausted branches."""
         while self._branches:
             _, value, branch = self._branches[0]
             info = branch.pick(fits)

@@ -112,7 +112,7 @@ class EtcdStore:
         return self._replica.tables
 
     async def refresh(self) -> None:
-        """Wait briefly until the replica has all confirmed changes; give up silently."""
+        """Wait up to 2 s until the replica has all confirmed changes; give up silently."""
         with suppress(NoQuorum):
             await self._wait_for_revision(
                 await self._freshness.fetch_revision(), CATCH_UP_TIMEOUT_S

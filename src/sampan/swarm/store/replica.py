@@ -3,7 +3,7 @@
     load     all keys, at one revision
     watch    from the revision after it; each revision becomes one commit
     lost     (connection gone, history compacted, etcd restored from an older state)
-             watch again from the next revision, or load again and show the difference as one commit
+             watch again from the next revision, or load again and publish the changes as one commit
 
 The load reads from the local member without a quorum, so it is consistent but may be stale. With an
 external etcd (`is_local_member` is false), it is a quorum read, because another endpoint may be
@@ -68,7 +68,10 @@ class Replica:
         self._is_local_member = is_local_member
 
     async def run(self) -> None:
-        """Watch etcd, and reload or reconnect as needed, until cancelled."""
+        """Watch etcd, and reload or reconnect as needed, until cancelled.
+
+        Logs EtcdUnavailable and EtcdRejected at debug level, and retries after 0.1 s.
+        """
         while True:
             try:
                 if self._must_load:
@@ -163,7 +166,11 @@ class Replica:
                 )
 
     def _apply_event(self, event: EtcdJson) -> list[StoreEvent]:
-        """Apply one etcd event to the tables; return its store event, or [] for other keys."""
+        """Apply one etcd event to the tables, and return its store event in a list.
+
+        Returns [] for a key that is not an object's, an unreadable record, or the deletion of an
+        unknown object.
+        """
         value = event["kv"]
         if event.get("type") == "DELETE":
             kind, identifier = self._split_key(decode_base64(value["key"]).decode())

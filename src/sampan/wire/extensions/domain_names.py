@@ -22,8 +22,9 @@ _MAX_PORT = 65535
 def parse_domains(text: str) -> dict[tuple[str, str], int]:
     """Return the container port by (domain, path), or 0 if unspecified.
 
-    Normalizes the domains, and ignores `https://`, a trailing slash and duplicates. Raises
-    ValueError for a malformed entry, or a route that is repeated with a different port.
+    Normalizes the domains, and ignores `https://`, a trailing slash and duplicates. The path is ""
+    or starts with "/". Raises ValueError for a malformed entry, or a route that is repeated with a
+    different port.
     """
     routes: dict[tuple[str, str], int] = {}
     ports: dict[str, int] = {}

@@ -125,7 +125,10 @@ def _normalize_paths(text: str) -> str:
 
 
 def _check_dump(text: str) -> str:
-    """Return a dump command or `sqlite:FILE`. Raises ValueError for a likely typo of a preset."""
+    """Return a dump command, or a normalized `sqlite:FILE`.
+
+    Raises ValueError for a single word that is a likely typo of a preset such as `postgres`.
+    """
     if text.lower().startswith("sqlite:"):
         return f"sqlite:{text[7:].strip()}"
     if text.isalnum() and find_closest_match(
@@ -138,8 +141,8 @@ def _check_dump(text: str) -> str:
 class KnownLabel(LightRecord, frozen=True):
     """The object types that a label applies to, and its valid values.
 
-    A value is valid if it is in `words` or `tidy` accepts it. `tidy` normalizes a value or raises
-    ValueError, and `form` describes what it accepts. With `restricts` (access control) or
+    A value is valid if it is in `choices` or `normalize` accepts it. `normalize` raises ValueError
+    for an invalid value, and `syntax` describes what it accepts. With `restricts_access` or
     `is_strict`, a mistake is an error instead of a warning.
     """
 
@@ -232,7 +235,11 @@ def read_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
 
 
 def _normalize_value(label: KnownLabel, text: str) -> str | None:
-    """Return the normalized value, or None if it is invalid for the label."""
+    """Return the normalized value, or None if it is invalid for the label.
+
+    Matches the label's choices first, ignoring case and accepting synonyms such as "yes" for
+    "true".
+    """
     for word in (normalize_word(text), _SYNONYMS.get(normalize_word(text))):
         if word in label.words:
             return word
@@ -265,7 +272,10 @@ def check_labels(labels: Mapping[str, str] | None, object_type: str) -> list[str
 
 
 def _check_login(key: str, text: str, object_type: str) -> None:
-    """Raise InvalidArgument for an ineffective login label, never quoting a possible password."""
+    """Raise InvalidArgument for a login label that is misspelled, invalid or not on a container.
+
+    The message never quotes the value, which may be a password.
+    """
     if normalize_word(key) != DOMAIN_LOGIN:
         raise InvalidArgument(
             f"label {_strip_value(key)} protects nothing: write {DOMAIN_LOGIN}=..."

@@ -75,8 +75,8 @@ class DataResult(StrEnum):
 class DataOutcome(Wire, frozen=True, kw_only=True):
     """The effect of a failed update on one volume or bind mount.
 
-    `Snapshot` holds the overwritten data if the data was reverted, and otherwise the data from
-    before the update.
+    `Place` names the volume or bind mount, and `Why` is the reason for the result. `Snapshot` holds
+    the overwritten data if the data was reverted, and otherwise the data from before the update.
     """
 
     Place: str
@@ -105,8 +105,8 @@ class FailedUpdate(Wire, frozen=True, kw_only=True):
 class MountPreview(Wire, frozen=True, kw_only=True):
     """A volume or bind mount that a failed update would restore, automatically or on request.
 
-    `Obstacle` explains why it would have no snapshot. `IsNews` means that no `up` has reported this
-    yet.
+    `Place` is its name. `Obstacle` explains why it would have no snapshot. `IsNews` means that no
+    `up` has reported this yet.
     """
 
     Place: str
@@ -119,6 +119,7 @@ class UpdatePreview(Wire, frozen=True, kw_only=True):
     """A preview of an update. `Pause` is why it would be stop-first; "" for a rolling update."""
 
     Pause: str
+    # The volumes and bind mounts that a failed update would restore.
     Places: list[MountPreview]
 
 
@@ -163,6 +164,7 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     Replaced: list[ReplacedContainer]
     Failed: list[FailedUpdate] = []
     Snapshot: str = ""
+    # A rollback has restored the data from this change's snapshots.
     DataReturned: bool = False
     ToldBinds: list[str] = []
     Stopped: list[str] = []

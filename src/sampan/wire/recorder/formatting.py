@@ -2,14 +2,17 @@
 
 import time
 
-# In a loop.
+# The kinds of facts that repeat during a crash loop.
 CRASH_LOOP_KINDS = ("exited", "oom", "start-failed", "restarted", "unhealthy", "stopped")
 EMAIL_URL_EXAMPLE = "'mailtos://USER:PASSWORD@example.com?smtp=smtp.example.com&to=me@example.com'"
 _DAY_S = 86400
 
 
 def format_local_time(time_s: float, preposition: str = "at") -> str:
-    """Return "at 03:12", "yesterday at 03:12" or "on 3 Nov at 03:12"; or with "since"."""
+    """Return "at 03:12", "yesterday at 03:12" or "on 3 Nov at 03:12".
+
+    With another preposition, returns "since 03:12", "since yesterday 03:12" or "since 3 Nov 03:12".
+    """
     then = time.localtime(time_s)
     today = time.localtime()
     clock = time.strftime("%H:%M", then)
@@ -70,7 +73,7 @@ def format_request_totals(count: int, errors: int, mean_ms: float) -> str:
 
 
 def format_resolved_prefix(what: str, time_s: float) -> str:
-    """Return "Resolved since 03:12, when it WHAT:", the prefix of a resolved problem."""
+    """Return "Resolved since 03:12, when it VERB_PHRASE:" for a resolved problem."""
     return f"Resolved {format_local_time(time_s, 'since')}, when it {what}:"
 
 
@@ -85,12 +88,12 @@ def format_open_since(since_s: float, time_s: float) -> str:
 
 
 def format_resolution_suffix(what: str, time_s: float) -> str:
-    """Return "; it WHAT at 03:12", which says how and when a problem ended."""
+    """Return "; it VERB_PHRASE at 03:12", which says how and when a problem ended."""
     return f"; it {what} {format_local_time(time_s)}"
 
 
 def format_fact_sentence(what: str, time_s: float, detail: str, context: str = "") -> str:
-    """Return a fact's sentence without its subject: "was killed at 03:12 for ...; 40 s earlier"."""
+    """Return a fact's sentence without its subject: "VERB_PHRASE at 03:12DETAIL[; CONTEXT]"."""
     return f"{what} {format_local_time(time_s)}{detail}" + (context and f"; {context}")
 
 

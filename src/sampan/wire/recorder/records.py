@@ -39,6 +39,7 @@ class RecordedFact(Wire, frozen=True, kw_only=True):
     Subject: str
     Kind: str  # recorder/facts.py
     Time: float
+    # The verb phrase of the sentence, such as "was killed".
     What: str
     Detail: str = ""
     Quote: str = ""  # the part of `Detail` that a container has written
@@ -123,6 +124,7 @@ class SubjectTimeline(Wire, frozen=True, kw_only=True):
     IsGuess: bool = False  # the requested name matched only approximately
     Requests: list[RequestTotals] = []
     Context: str = ""
+    # The subject's current state, as text.
     Now: str = ""
     Facts: list[RecordedFact] = []
     Lines: list[str] = []
@@ -197,6 +199,7 @@ class ReceiverView(Wire, frozen=True):
     Id: str
     Kind: str  # webhook, apprise, heartbeat, backup (the backups' webhook), or a known service
     Address: str
+    # The number of undelivered messages.
     Waiting: int
     Error: str
     Refusal: str = ""  # why the last undelivered message was rejected
