@@ -41,7 +41,8 @@ def save_body(response: Response, target: str) -> None:
     """Write the response body to the file `target`, or to stdout if `target` is "".
 
     A regular file is replaced by a rename after the download, with mode 0600. A special file, such
-    as a device, is written in place. Raises Exit if the parent directory does not exist.
+    as a device, is written in place. Raises Exit if the parent directory does not exist. A failed
+    download leaves no temporary file.
     """
     if not target:
         for chunk in response.iter_chunks():

@@ -140,13 +140,13 @@ def attach_and_wait(
     detach_keys: str = "",
     redraw: bool = False,
 ) -> int:
-    """Attach to the container's `streams`, call `begin`, and return the container's exit status.
+    """Attach to the container's `streams`, call `start`, and return the container's exit status.
 
-    `begin` starts the container or checks that it is running. It is called after all setup, so no
+    `start` starts the container or checks that it is running. It is called after all setup, so no
     output, signal or early exit is missed. `signals` enables signal forwarding, `auto_remove` means
     that the container is removed automatically, `exit_wait` is an existing wait request, and
     `redraw` makes a terminal program redraw its screen. Raises Detached, and any error from
-    `begin`.
+    `start`.
     """
     if signals:
         from sampan.cli.signals import forward_signals

@@ -18,7 +18,7 @@ def for_each(
 ) -> int:
     """Call `operation` for each name and print its text result, the name, or the error.
 
-    Returns 1 if any call failed, else 0. With `parallel` the calls run in threads.
+    Returns 1 if any call raised SampanError, else 0. With `parallel` the calls run in threads.
     """
 
     def attempt(name: str) -> object:

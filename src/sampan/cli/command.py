@@ -97,6 +97,6 @@ class Exit(SampanError):
 
 
 def check_terminal(needed: object) -> None:
-    """Raise Exit if `needed` is true and stdin is not a terminal."""
+    """Raise Exit if `is_required` is true and stdin is not a terminal."""
     if needed and not sys.stdin.isatty():
         raise Exit(1, "the input device is not a TTY")

@@ -55,7 +55,11 @@ class Context:
 
     @property
     def context_name(self) -> str:
-        """Return the name of the Docker context in use."""
+        """Return the name of the Docker context in use; --host and DOCKER_HOST mean "default".
+
+        Raises InvalidArgument if it depends on a malformed config file that mentions
+        `currentContext`.
+        """
         if self.host or self.context_flag:
             return self.context_flag or DEFAULT_CONTEXT
         if self.environment.get("DOCKER_HOST"):

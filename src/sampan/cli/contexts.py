@@ -67,6 +67,7 @@ class StoredContext:
     def make_endpoint(self) -> EngineAddress:
         """Return the address and TLS files of the context's engine.
 
+        TLS is used if there are TLS files or `SkipTLSVerify` is set, but never for a Unix socket.
         Raises InvalidArgument if the context has no Docker endpoint.
         """
         if not self.host:

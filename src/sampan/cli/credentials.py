@@ -29,7 +29,7 @@ _AUTH_CONFIG_FORMAT_HINT = (
 
 
 def encode_auth(auth: Auth) -> str:
-    """Encode credentials for an engine's header: JSON in padded base64url."""
+    """Encode credentials for an engine's header: JSON in padded base64url, `{}` if empty."""
     import binascii
 
     if not auth:
@@ -178,7 +178,10 @@ def make_auth_header(context: Context, name: str) -> str:
 
 
 def list_auths(config: ConfigFile) -> dict[str, Auth]:
-    """Return every registry's credentials by key, including those that helpers keep."""
+    """Return every registry's non-empty credentials by key.
+
+    Covers config.json, DOCKER_AUTH_CONFIG and the credential helpers. Raises HelperError.
+    """
     keys = {
         *config.get_section("auths"),
         *config.get_section("credHelpers"),

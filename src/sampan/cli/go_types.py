@@ -149,7 +149,12 @@ def _make_nil(key: str) -> object:
 
 
 def to_go_value(value: object, key: str = "", parent: str = "") -> object:
-    """Convert decoded JSON to Go's types for a template. `value` is the field `key` of `parent`."""
+    """Convert decoded JSON to Go's types for a template.
+
+    `value` is the field `key` of `parent`. Null becomes a nil list or map for a known field. An
+    object remains a dict if Go has a map there; otherwise it becomes a GoStruct that also has its
+    omitted fields and Go's spellings.
+    """
     if value is None:
         return _make_nil(key)
     if isinstance(value, list):

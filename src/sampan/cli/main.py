@@ -242,6 +242,7 @@ def read_host(flags: Flags) -> str:
 
 
 def _check_log_level(flags: Flags) -> None:
+    """Raise Exit unless --log-level is one of `LOG_LEVELS`, in any letter case."""
     level = flags.get_text("log-level")
     if level.lower() not in LOG_LEVELS:
         raise Exit(1, f"unable to parse logging level: {level}")
@@ -269,7 +270,10 @@ def _check_content_trust(context: Context, command: Command, flags: Flags) -> No
 
 
 def main(arguments: list[str], environment: dict[str, str]) -> int:
-    """Run one command line and return its exit status."""
+    """Run one command line and return its exit status.
+
+    Handles --version and help itself, and prints errors to stderr instead of raising them.
+    """
     try:
         flags, args = parse(GLOBAL_FLAGS, arguments, interspersed=False)
         if flags.get_bool("version"):
@@ -314,8 +318,8 @@ def _configure_stdout_encoding() -> None:
 def entry() -> int:
     """Run the CLI on `sys.argv`, and return the exit status or exit the process directly.
 
-    Interpreter shutdown is skipped for Compose commands and when no loaded module needs cleanup. A
-    broken output pipe results in status 141 without a message.
+    Interpreter shutdown is skipped for Compose commands and when no loaded module needs cleanup.
+    Ctrl-C results in status 130, and a broken output pipe in 141, both without a message.
     """
     import gc
 

@@ -130,7 +130,10 @@ def _make_constant(value: object) -> Callable[[object], object]:
 
 
 def render_document(document: dict[str, Any], text: str, name: str = "") -> str:
-    """Render the template `text`, called `name`, over one of the API's documents. Raises Exit."""
+    """Render the template `text`, called `name`, over one of the API's documents.
+
+    Raises Exit with status 64 for a syntax error, and with status 1 if execution fails.
+    """
     from sampan.cli.go_types import to_go_value
     from sampan.lib.gotemplate.nodes import TemplateError
 

@@ -71,6 +71,7 @@ class ProgressScreen:
         self._out.write(f"\033[{above}A\r\033[2K{text}\r\033[{above}B")
 
     def _format_line(self, message: dict[str, Any], detail: dict[str, Any]) -> str:
+        """Return `ID: STATUS PROGRESS`, without the parts that the message does not have."""
         item_id = message.get("id") or ""
         prefix = f"{item_id}: " if item_id else ""
         text = f"{prefix}{message.get('status', '')}"

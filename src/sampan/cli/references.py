@@ -47,6 +47,7 @@ def split_reference(text: str) -> tuple[str, str]:
 
 
 def _split_tag(text: str) -> tuple[str, str]:
+    """Split `name[:tag]`; the tag is "" if there is none. A registry's port is not a tag."""
     name, colon, tag = text.rpartition(":")
     return (name, tag) if colon and "/" not in tag else (text, "")
 
@@ -82,6 +83,7 @@ def _check_path(path: str) -> None:
 
 
 def _is_digest(text: str) -> bool:
+    """Return whether the text is `ALGORITHM:` and at least 32 lowercase hexadecimal digits."""
     algorithm, colon, digits = text.partition(":")
     return bool(algorithm and colon) and len(digits) >= 32 and _HEX_DIGITS.issuperset(digits)
 

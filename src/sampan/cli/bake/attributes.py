@@ -53,7 +53,7 @@ def _make_entry_list_reader(
 
 
 def _read_ssh_entry(item: object) -> dict[str, Any]:
-    """Parse an ssh entry `id[=path,...]` to a dict; return a dict unchanged."""
+    """Parse an ssh entry `id[=path,...]` to `{"id", "paths"}`; return a dict unchanged."""
     if isinstance(item, dict):
         return item
     name, equals, paths = to_text(item).partition("=")

@@ -50,7 +50,11 @@ class BakeScope:
         return self._file.get_variable(name)
 
     def call(self, name: str, arguments: Sequence[Expression]) -> object:
-        """Call a built-in function or one that the bake file defines. Raises BadHcl."""
+        """Call a function; one that the bake file defines overrides a built-in function.
+
+        `can`, `convert` and `try` get their arguments unevaluated and can't be overridden. A
+        defined function does not see the caller's locals. Raises BadHcl.
+        """
         if name in SPECIAL_FORMS:
             return SPECIAL_FORMS[name](self, *arguments)
         values: list[object] = []
@@ -136,7 +140,10 @@ class BakeFile:
             raise InvalidArgument(f"{name}: {error}") from error
 
     def _add_json(self, values: Mapping[str, Any]) -> None:
-        """Add the blocks of a decoded JSON file; its strings are templates, too."""
+        """Add the blocks and constants of a decoded JSON file, whose strings are templates.
+
+        Raises BadHcl if a block is not an object.
+        """
         file = HclBlock()
         for kind, members in values.items():
             if kind not in _BLOCK_TYPES:

@@ -59,6 +59,7 @@ _UUID_NAMESPACES = {
 
 
 def _flatten(items: list[Any]) -> list[Any]:
+    """Return the elements of nested lists, at any depth, as one list."""
     return [
         element
         for item in items
@@ -67,6 +68,7 @@ def _flatten(items: list[Any]) -> list[Any]:
 
 
 def _merge(*objects: dict[str, Any] | None) -> dict[str, Any]:
+    """Merge objects shallowly; later ones take precedence, and None is skipped."""
     return {key: value for mapping in objects for key, value in (mapping or {}).items()}
 
 
@@ -278,7 +280,11 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
 
 
 def call_builtin(name: str, arguments: Sequence[object]) -> object:
-    """Call a built-in function, after converting its arguments. Raises BadHcl."""
+    """Call a built-in function, after converting its arguments.
+
+    A whole float result becomes an int. Raises BadHcl for an unknown name, the wrong number of
+    arguments, or a failed evaluation.
+    """
     if name not in FUNCTIONS:
         raise BadHcl(f"unknown function {name!r}")
     signature, function = FUNCTIONS[name]

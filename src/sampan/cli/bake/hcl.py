@@ -46,6 +46,7 @@ class HclParser(HclTokenizer):
     # Structure
 
     def parse_file(self) -> HclBlock:
+        """Parse the whole text, and return it as a block without kind and label."""
         root = HclBlock()
         self._advance()
         self._parse_body(root)
@@ -82,6 +83,7 @@ class HclParser(HclTokenizer):
     # Expressions
 
     def parse_expression(self) -> Expression:
+        """Parse an expression, including `a ? b : c`, of which only one branch is evaluated."""
         condition = self._parse_binary(0)
         if not self._accept("?"):
             return condition
@@ -101,6 +103,7 @@ class HclParser(HclTokenizer):
         return left
 
     def _parse_unary(self) -> Expression:
+        """Parse a term with its accesses and any leading `!` or `-`."""
         if self._accept("!"):
             inner = self._parse_unary()
             return lambda scope: not to_boolean(inner(scope))
@@ -154,7 +157,11 @@ class HclParser(HclTokenizer):
         raise self._make_error(f"unexpected {self._lexeme or 'end'!r}")
 
     def _parse_name(self) -> Expression:
-        """Parse a keyword constant, a variable or a function call."""
+        """Parse a keyword constant, a variable or a function call.
+
+        A call may have a trailing comma and `list...` arguments, which are passed unevaluated to
+        the scope.
+        """
         name = self._advance()
         if name in _KEYWORD_CONSTANTS:
             return make_constant(_KEYWORD_CONSTANTS[name])
@@ -196,7 +203,11 @@ class HclParser(HclTokenizer):
         return lambda scope: {to_text(key(scope)): value(scope) for key, value in items}
 
     def _parse_for(self, end: str) -> Expression:
-        """Parse `for [KEY,] VALUE in LIST : [KEY =>] VALUE[...] [if CONDITION]` up to `end`."""
+        """Parse `for [KEY,] VALUE in LIST : [KEY =>] VALUE[...] [if CONDITION]` up to `end`.
+
+        The result is an object with `=>`, else a list. `...` groups the values of equal keys in
+        lists.
+        """
         list_scopes = self._parse_for_clause()
         self._expect(":")
         first = self.parse_expression()

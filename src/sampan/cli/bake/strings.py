@@ -49,7 +49,10 @@ def list_matches(pattern: str, text: str) -> list[object]:
 
 
 def replace_matches(text: str, pattern: str, replacement: str) -> str:
-    """Replace all matches with `replacement`, in which `$1` and `${name}` are groups, or empty."""
+    """Replace all matches with `replacement`, in which `$1` and `${name}` are groups.
+
+    An unknown or unmatched group is empty, and `$$` is a literal `$`.
+    """
 
     def expand(match: re.Match[str]) -> str:
         groups = {str(index): group for index, group in enumerate((match[0], *match.groups()))}

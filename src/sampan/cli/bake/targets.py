@@ -93,7 +93,10 @@ def list_target_dependencies(target: Mapping[str, Any]) -> list[str]:
 
 
 def order_targets(selected: list[str], targets: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """Return `selected` and the targets they need, dependencies first. Raises InvalidArgument."""
+    """Return `selected` and the targets they need, dependencies first.
+
+    Raises InvalidArgument for an unknown target or a cycle.
+    """
     ordered: list[str] = []
 
     def visit(name: str, visiting: tuple[str, ...]) -> None:

@@ -34,7 +34,11 @@ def _parse(text: str) -> tuple[list[int], str]:
 
 
 def _make_key(numbers: list[int], prerelease: str = "") -> SortKey:
-    """Build the sort key of a semantic version; `prerelease` is its pre-release part."""
+    """Build the sort key of a semantic version from its numbers and pre-release part.
+
+    The numbers are padded or cut to three. A release sorts after its pre-releases, and numeric
+    identifiers before others.
+    """
     names = [
         (0, int(name), "") if name.isdigit() else (1, 0, name) for name in prerelease.split(".")
     ]

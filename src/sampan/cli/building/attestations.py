@@ -17,7 +17,10 @@ _FALSE_VALUES = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 
 
 def list_attestations(flags: Flags) -> dict[str, str]:
-    """Return the frontend's `attest:` attributes for the flags. Raises Exit."""
+    """Return the frontend's `attest:` attributes for the flags, without disabled ones.
+
+    `--provenance` and `--sbom` override `--attest`. Raises Exit for an invalid value.
+    """
     attestations: dict[str, str] = {}
     for text in flags.get_list("attest"):
         wrap_flag_parser("attest", lambda text: _add_attestation(attestations, text))(text)
@@ -35,7 +38,10 @@ def list_attestations(flags: Flags) -> dict[str, str]:
 
 
 def _add_attestation(attestations: dict[str, str], text: str) -> None:
-    """Parse one attestation into `attestations`; a disabled one becomes "". Raises ValueError."""
+    """Parse one attestation into `attestations`, by type; a disabled one becomes "".
+
+    Raises ValueError for a missing type or an invalid field.
+    """
     attributes = parse_pairs(text, known=_COMMON_KEYS)
     kind = attributes.pop("type", "")
     if not kind:

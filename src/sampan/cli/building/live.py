@@ -58,7 +58,11 @@ class LiveDisplay:
         self._drawn_lines = 0 if finished else len(block)
 
     def _render_block(self, columns: int, rows: int, *, finished: bool) -> list[str]:
-        """Return the lines of the build's progress, cut to the terminal unless finished."""
+        """Return the title line and the lines of all steps.
+
+        Unless `finished`, the block is cut to the terminal's height: first the oldest completed
+        steps are hidden, then the top lines.
+        """
         steps = list(self._trace.steps.values())
         now_s = time.time()
         completed = sum(step.is_completed for step in steps)

@@ -66,7 +66,11 @@ def list_export_targets(outputs: list[OutputFlag]) -> dict[int, ExportTarget]:
 
 
 def _make_target(output: OutputFlag) -> ExportTarget:
-    """Convert an `--output` flag to the local destination of the exported files."""
+    """Convert an `--output` flag to the local destination of the exported files.
+
+    `tar`, `oci` and `docker` outputs are files, unless they are layouts. `mode=delete` clears the
+    destination.
+    """
     is_layout = output.is_layout
     return ExportTarget(
         output.dest,

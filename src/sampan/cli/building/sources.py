@@ -34,7 +34,11 @@ class LocalSources:
 
 
 def prepare_sources(source: str, dockerfile: str, stack: ExitStack) -> LocalSources:
-    """Find the context and the Dockerfile; `stack` removes temporary directories. Raises Exit."""
+    """Locate the context and the Dockerfile, which may mean reading stdin.
+
+    A source that ends in `.git` counts as a URL. `stack` removes temporary directories. Raises Exit
+    if a source is missing or ambiguous.
+    """
     sources = LocalSources()
     if source == "-":
         _add_stdin(dockerfile, sources, stack)

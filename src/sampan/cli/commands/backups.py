@@ -224,6 +224,7 @@ def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
     listing = _run_job(context, flags, "plan")
     for source in listing:
         size = "" if source["Size"] is None else format_size(source["Size"])
+        # `Lack` says why the data cannot be backed up, and `LeftOut` why it is skipped.
         saved = f"NO: {source['Lack']}" if source["Lack"] else "yes"
         saved = f"no: {source['LeftOut']}" if source["LeftOut"] else saved
         rows.append([source["Name"], size, saved, ", ".join(source["Users"])])
@@ -248,7 +249,11 @@ def _format_file_size(row: dict[str, Any]) -> str:
 
 
 def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
-    """List the volumes and paths in a backup, or the files under the given target."""
+    """List the volumes and paths in a backup, or the files under the given target.
+
+    Prints a table, or the engine's response with --json. Raises EngineTooOld, or SampanError if the
+    job fails.
+    """
     context.client.require(BACKUP_FILES, "backup files")
     target = _normalize_target("".join(names))
     rows = _run_job(context, flags, "files", target=target, recursive=flags.get_bool("recursive"))
@@ -268,7 +273,10 @@ def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
-    """List the backups, and print the last failure and the next scheduled time to stderr."""
+    """List the backups, and print the last failure and the next scheduled time to stderr.
+
+    The next time is printed only with the default table. --json prints only the engine's response.
+    """
     report = _run_job(context, flags, "list")
     if flags.get_bool("json"):
         context.println(encode(report))
@@ -283,7 +291,11 @@ def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
 
 
 def _abort_restores(context: Context, request: dict[str, object] | None = None) -> None:
-    """Abort all unfinished restores, or the one that `request` started; print what is missing."""
+    """Abort all unfinished restores, or only the one that `request` started.
+
+    Prints each aborted restore with what was not restored or started, and the next step if a
+    problem remains open. Without `request`, also says so if there was none.
+    """
     report = context.client.post("/backups/restore/abort", body=request)
     if not report["restores"] and request is None:
         context.println("No restore is unfinished")
@@ -303,7 +315,11 @@ def _abort_restores(context: Context, request: dict[str, object] | None = None) 
 
 
 def _follow_restore(context: Context, request: dict[str, object]) -> None:
-    """Run a restore, and abort it on Ctrl-C. An older engine aborts when the connection closes."""
+    """Run a restore, print its messages, and abort it on Ctrl-C.
+
+    An older engine aborts when the connection closes. Raises SampanError if the job fails; a
+    ConnectFailed gets the hint that a newer engine continues the restore.
+    """
     is_persistent = context.client.has_feature(STORED_RESTORES)
     try:
         _follow_job(context, "restore", request)
@@ -341,7 +357,7 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
     if flags.get_bool("swarm") and (target or project or flags.is_set("dump")):
         raise Exit(1, "--swarm takes no VOLUME, PATH, --project or --dump")
     if not flags.is_set("dump"):
-        # a trailing slash means a directory, as in `cp`
+        # A trailing slash means a directory, as in `cp`
         slash = "/" if rename.endswith("/") else ""
         rename = (
             os.path.abspath(rename) if rename and target[0] == "/" else _normalize_target(rename)

@@ -31,7 +31,10 @@ def run_completion(context: Context, _flags: Flags, args: list[str]) -> None:
 
 
 def run_complete(context: Context, _flags: Flags, args: list[str]) -> None:
-    """Print the candidates for the last word; errors yield no candidates and status 0."""
+    """Print the completion candidates for the last word, one per line.
+
+    Global flags among the words select the engine. On a SampanError, prints nothing and succeeds.
+    """
     from sampan.cli.completion.line import complete, extract_global_flags
 
     args = args or [""]

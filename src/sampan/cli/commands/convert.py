@@ -45,7 +45,8 @@ def _make_choice_check(*choices: str) -> Callable[[str], str]:
 def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
     """Convert a Compose project to Kubernetes or ECS manifests, and report unconverted settings.
 
-    Returns 3 if --strict is set and a setting was dropped, otherwise 0. Raises Exit without --to.
+    Manifests go to stdout or the --output directory, and the report to stderr. Returns 3 if
+    --strict is set and a setting was dropped, otherwise 0. Raises Exit without --to.
     """
     if not flags.get_text("to"):
         raise Exit(1, f"--to is required: one of {', '.join(TARGETS)}")

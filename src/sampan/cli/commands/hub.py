@@ -30,7 +30,11 @@ def call_hub_entry(module: str, entry: str, *args: object) -> int:
 
 
 def _run_command(context: Context, entry: str, args: list[str], *extra_args: object) -> int:
-    """Call "module:function" of the hub, and add the examples if it has printed its help."""
+    """Call "module:function" of the hub, and return its exit status.
+
+    After its help (SystemExit 0), prints the labels and examples and returns 0. Any other
+    SystemExit propagates.
+    """
     module, _, name = f"sampan.hub.{entry}".partition(":")
     try:
         return call_hub_entry(module, name, args, *extra_args)

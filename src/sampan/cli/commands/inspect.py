@@ -143,7 +143,10 @@ def print_objects_or_pretty(
 
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
-    """Print the named objects of --type, or of any kind; return 1 if any lookup fails."""
+    """Print the named objects of --type, or of any kind; return 1 if any lookup fails.
+
+    Raises Exit for an empty or unknown --type, or an invalid template.
+    """
     kind = flags.get_text("type")
     if flags.is_set("type") and not kind:
         raise Exit(1, f"type is empty: {_format_kinds()}")

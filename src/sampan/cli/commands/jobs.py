@@ -72,18 +72,22 @@ def run_create(context: Context, flags: Flags, args: list[str]) -> None:
 
 
 def _format_age(timestamp_ns: int) -> str:
+    """Format a time as an age such as "2 hours ago"; 0 gives ""."""
     return format_age(timestamp_ns / NANOS) if timestamp_ns else ""
 
 
 def _format_date(timestamp_ns: int) -> str:
+    """Format a time as a date; 0 gives ""."""
     return format_date(timestamp_ns / NANOS) if timestamp_ns else ""
 
 
 def _format_exit(run: JobRun | None) -> str:
+    """Return the run's exit code as text, or "" if there is no run or no code yet."""
     return str(run.exit_code.value) if run and run.exit_code else ""
 
 
 def _format_next_run(job: jobs.JobInfo) -> str:
+    """Format the time of the job's next scheduled run, or return "" if there is none."""
     return format_next_run(job.next_fire_at_nano / NANOS) if job.next_fire_at_nano else ""
 
 
@@ -115,7 +119,10 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
-    """List one page of a job's runs; tell on stderr how to get older ones, or of a stale cursor."""
+    """List one page of a job's runs.
+
+    Notes on stderr if the --before run is no longer retained, and how to get older runs.
+    """
     columns: dict[str, Any] = {
         "Iteration": ("ITERATION", lambda run: run.iteration),
         "State": ("STATE", lambda run: run.state),
@@ -178,7 +185,10 @@ def run_run(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_wait(context: Context, flags: Flags, names: list[str]) -> int:
-    """Wait for a run, print its error if it has one, and return its exit status."""
+    """Wait for a run, by default the latest, and return its exit status.
+
+    --condition selects the state to wait for. The run's error, if any, goes to stderr.
+    """
     choice = RunSelector(names[0], flags.get_text("run") or "latest", flags.get_text("condition"))
     run = _get_run(context, "Wait", choice)
     if run.error:
@@ -212,7 +222,10 @@ def run_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def _make_batch_command(method: str, *flags: Flag) -> Command:
-    """Return a subcommand that calls the API method for all named jobs concurrently."""
+    """Return a subcommand that calls the API method for all named jobs concurrently.
+
+    It prints each name or error, and returns 1 if any call fails.
+    """
 
     def run(context: Context, parsed_flags: Flags, names: list[str]) -> int:
         def call(name: str) -> object:

@@ -35,7 +35,11 @@ ALL_CACHE_WARNING = "WARNING! This will remove all build cache."
 
 
 def _read_filters(context: Context, flags: Flags) -> Filters:
-    """Return the command line's filters plus those of `pruneFilters` that they don't contradict."""
+    """Return the command line's filters plus those of the client config's `pruneFilters`.
+
+    A configured `label` or `label!` filter is dropped if the command line has its opposite. Raises
+    if the config file could not be read.
+    """
     explicit = flags.get_filters()
     filters = flags.get_filters()
     context.config.check_readable("pruneFilters")

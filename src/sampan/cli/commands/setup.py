@@ -45,7 +45,8 @@ DEFAULT_COLUMNS = ("Status", "Name", "For", "Found", "Why")
 def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
     """Check the host's requirements, or run the installation or migration selected by flags.
 
-    A check returns 0 if an engine can run on this host, otherwise 1.
+    --install checks again after it has installed packages. A check returns 0 if an engine can run
+    on this host, otherwise 1.
     """
     if flags.get_bool("from-docker") or flags.get_bool("back"):
         return _run_migration(context, flags)
@@ -129,7 +130,11 @@ def _inspect_host(data_root: str) -> list[Finding]:
 
 
 def _format_advice(findings: Sequence[Finding]) -> str:
-    """Return the verdict below the table, with the remedies."""
+    """Return the text below the table: a summary, the remedies and the install commands.
+
+    Findings that a package fixes appear only in the install commands, one for missing and one for
+    optional packages.
+    """
 
     lines = ["", _format_verdict(findings)]
     for status in (FindingStatus.MISSING, FindingStatus.UNKNOWN, FindingStatus.OPTIONAL):
@@ -197,6 +202,7 @@ def _print_nothing_to_install(
 
 
 def _require_root(flag: str) -> None:
+    """Raise Exit, naming `flag`, unless the effective user is root."""
     if os.geteuid():
         raise Exit(1, f"setup {flag} needs root privileges")
 

@@ -106,7 +106,10 @@ def _make_clients(context: Context, flags: Flags) -> tuple[Client, Client]:
 
 
 def _resolve_socket_directory(client: Client) -> str:
-    """Resolve only the socket's directory, because Docker's socket may be a symlink to Sampan's."""
+    """Return the socket's path with symlinks resolved in its directory only.
+
+    The last component is kept, because Docker's socket may be a symlink to Sampan's.
+    """
     directory, name = os.path.split(client.endpoint.path)
     return os.path.join(os.path.realpath(directory), name)
 
@@ -167,6 +170,7 @@ def migrate_from_docker(context: Context, flags: Flags) -> int:
 
 
 def _confirm(context: Context, flags: Flags, question: str) -> bool:
+    """Return True with --yes, else prompt the user with the question."""
     return flags.get_bool("yes") or context.confirm(question)
 
 
@@ -333,6 +337,7 @@ def migrate_back_to_docker(context: Context, flags: Flags) -> int:
     )
     if stage is not TakeOverStage.RETURNING and not _confirm(context, flags, question):
         return 0
+    # `handed` is set once all changes have been copied back to Docker.
     if not journal.data.handed:
         migration.shut_down_engine()
     migration.hand_over()
@@ -340,7 +345,10 @@ def migrate_back_to_docker(context: Context, flags: Flags) -> int:
 
 
 def _report_outcome(progress: CopyProgress, failed: int, success: str, flag: str) -> int:
-    """Print the number of failures or the `success` text, and return the exit status."""
+    """Print `success` and return 0, or print the number of failures and return 1.
+
+    `flag` is the `setup` flag that retries them.
+    """
     if failed:
         progress.print_line(f"{failed} failed, see above; `sampan setup {flag}` retries them")
         return 1

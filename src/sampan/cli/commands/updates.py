@@ -26,7 +26,8 @@ def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
 def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """Enable the update webhook and print its address and secret, or remove it with --remove.
 
-    Raises Exit if --listen and --remove are combined.
+    Raises Exit if --listen and --remove are combined, and EngineTooOld if the engine has no
+    automatic updates.
     """
     if flags.get_bool("remove") and flags.is_set("listen"):
         raise Exit(1, "conflicting options: --listen and --remove")
@@ -40,7 +41,10 @@ def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_rollback(context: Context, flags: Flags, names: list[str]) -> None:
-    """Undo a container's last update, with --with-data also its data, and print the result."""
+    """Undo a container's last update, with --with-data also its data, and print the result.
+
+    Raises EngineTooOld if the engine does not support that.
+    """
     context.client.require(DATA_ROLLBACK, "updates rollback")
     query = [("container", names[0]), ("with-data", str(int(flags.get_bool("with-data"))))]
     image = context.client.post("/sampan/updates/rollback", query)["Image"]

@@ -35,7 +35,11 @@ ARGUMENT_KINDS = {
 
 
 def complete_compose(context: Context, words: Sequence[str], current: str) -> Completion:
-    """Return the candidates for the word `current`, which follows `compose` and `words`."""
+    """Return the candidates for the word `current`, which follows `compose` and `words`.
+
+    They are a flag's values, flags, subcommands, or the arguments in `ARGUMENT_KINDS`, by default
+    the project's services. An unknown subcommand has none.
+    """
     scan = WordScanner(GLOBAL_FLAGS, interspersed=False)
     for word in words:
         scan.feed(word)

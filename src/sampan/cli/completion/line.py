@@ -44,7 +44,11 @@ def _complete_subcommands(group: str = "") -> Completion:
 
 
 def complete(context: Context, flags: Sequence[Flag], words: Sequence[str]) -> Completion:
-    """Return the candidates for the last of `words`; `flags` are the global flags."""
+    """Return the candidates for the last of `words`; `flags` are the global flags.
+
+    They are a global flag's values, flags, subcommands, or whatever the longest matching command
+    accepts. An unknown command has none.
+    """
     *finished, current = words
     scan = WordScanner(flags, interspersed=False)
     for word in finished:

@@ -67,6 +67,7 @@ def _list_projects(context: Context) -> Candidates:
 
 
 def _list_jobs(context: Context) -> Candidates:
+    """Return each job's name with its state."""
     from sampan.client.jobs import call_jobs
     from sampan.rpc.jobs import JobFilter, JobList
 
@@ -81,20 +82,24 @@ def _list_problems(context: Context) -> Candidates:
 
 
 def _list_receivers(context: Context) -> Candidates:
+    """Return each alert receiver's ID with its address."""
     return [(row["Id"], row["Address"]) for row in context.client.get("/sampan/alerts")]
 
 
 def _list_sockets(context: Context) -> Candidates:
+    """Return each restricted socket's name with its access level."""
     return [(row["Name"], row["Level"]) for row in context.client.get("/sampan/sockets")]
 
 
 def _list_levels(_context: Context) -> Candidates:
+    """Return the access levels of restricted sockets, without descriptions."""
     from sampan.wire.extensions.labels import SOCKET_LEVELS
 
     return [(level, "") for level in SOCKET_LEVELS]
 
 
 def _list_trash(context: Context) -> Candidates:
+    """Return the name and type of each object in the trash."""
     return [(item["Name"], item["Type"]) for item in context.client.get("/trash")["Items"]]
 
 

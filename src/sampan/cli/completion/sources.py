@@ -24,6 +24,7 @@ def _list_containers(context: Context, *, states: tuple[str, ...] = ()) -> Candi
 
 
 def _list_contexts(context: Context) -> Candidates:
+    """Return "default" and each stored context's name, with their descriptions."""
     from sampan.cli.contexts import list_contexts
 
     contexts = [(stored.name, stored.description) for stored in list_contexts(context.directory)]
@@ -40,15 +41,18 @@ def _list_images(context: Context) -> Candidates:
 
 
 def _list_volumes(context: Context) -> Candidates:
+    """Return each volume's name with its driver."""
     rows = context.client.get("/volumes").get("Volumes") or ()
     return [(row["Name"], row["Driver"]) for row in rows]
 
 
 def _get_image(template: dict[str, Any]) -> str:
+    """Return a task template's image without its digest, or ""."""
     return str(template.get("ContainerSpec", {}).get("Image", "")).partition("@")[0]
 
 
 def _list_stacks(context: Context) -> Candidates:
+    """Return the stack name of each service that has one; names may repeat."""
     label_sets = (row["Spec"].get("Labels") or {} for row in context.client.get("/services"))
     return [(labels[STACK_LABEL], "stack") for labels in label_sets if STACK_LABEL in labels]
 
@@ -61,10 +65,12 @@ def _make_api_source(
 
 
 def _describe_task(row: dict[str, Any]) -> tuple[str, str]:
+    """Return a task's ID, and "IMAGE, STATE" as its description."""
     return row["ID"], f"{_get_image(row['Spec'])}, {row['Status']['State']}"
 
 
 def _describe_service(row: dict[str, Any]) -> tuple[str, str]:
+    """Return a service's name, and its image as its description."""
     return row["Spec"]["Name"], _get_image(row["Spec"]["TaskTemplate"])
 
 

@@ -36,7 +36,11 @@ class Completion:
 
 
 def complete_kind(context: Context, kind: str) -> Completion:
-    """Return the shell completions for a kind of value, such as containers or files."""
+    """Return the shell completions for a kind of value, such as containers or files.
+
+    The directive is `files` or `folders` if the kind includes that, else `nospace` if a word
+    continues after `:` or `=`, else `none`.
+    """
     directive = next((name for name in ("files", "folders") if name in kind), "none")
     if directive == "none" and (":" in kind or kind.endswith("=")):
         directive = "nospace"
@@ -78,7 +82,11 @@ class WordScanner:
         return self._long.get(word[2:]) if word[:2] == "--" else self._short.get(word[-1:])
 
     def feed(self, word: str) -> None:
-        """Classify the next word as an argument, a flag, or the value of a flag."""
+        """Classify the next word as an argument, a flag, or the value of a flag.
+
+        A known non-boolean flag without `=` becomes `pending_flag`. After `--`, or after the first
+        argument unless flags are interspersed, every word is an argument.
+        """
         if self.pending_flag is not None:
             self.pending_flag = None
         elif self.only_arguments or not word.startswith("-") or word == "-":

@@ -84,7 +84,11 @@ def _list_labels(flags: Flags) -> list[str]:
 
 
 def _make_config(flags: Flags, image: str, command: list[str], env: list[str]) -> Document:
-    """Build the container's `Config` part of a create request from the flags."""
+    """Build the container's `Config` part of a create request from the flags.
+
+    `ExposedPorts`, `Healthcheck`, `StopSignal` and `StopTimeout` are included only if set. Reads
+    the label files. Raises InvalidArgument for invalid values.
+    """
     stdin, stdout, stderr = _choose_streams(flags)
     exposed, _ = read_ports(flags.get_list("publish"), flags.get_list("expose"))
     _, anonymous = split_volumes(flags.get_list("volume"))
@@ -196,7 +200,10 @@ def list_ulimits(flags: Flags) -> list[Document]:
 
 
 def _make_resources(flags: Flags) -> Document:
-    """Build the host config's resource limits and devices from the flags."""
+    """Build the host config's resource limits and devices from the flags.
+
+    GPU requests come before CDI requests. Raises InvalidArgument for a malformed --device.
+    """
     mappings, requests = split_devices(flags.get_list("device"))
     device_requests = [*flags.get_objects("gpus"), *requests]
     return {

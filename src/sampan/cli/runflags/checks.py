@@ -57,7 +57,7 @@ def parse_label(text: str) -> str:
 
 
 def parse_link(text: str) -> str:
-    """Validate a `--link` value of the form `name[:alias]`, and return it."""
+    """Validate a `--link` value, `name[:alias]`, and return it without an empty alias."""
     name, _, alias = text.partition(":")
     if not text:
         raise ValueError("empty string specified for links")
@@ -107,6 +107,7 @@ def parse_ulimit(text: str) -> dict[str, object]:
 
 
 def _parse_limit(text: str) -> int:
+    """Parse a decimal integer, which may be negative."""
     digits = text.removeprefix("-")
     if not digits.isdecimal():
         raise ValueError(f'strconv.ParseInt: parsing "{text}": invalid syntax')

@@ -51,7 +51,7 @@ _BIND_RECURSIVE_OPTIONS = {
 
 
 def parse_bool(text: str, option: str) -> bool:
-    """Parse a Go boolean; `option` names the option in the error message."""
+    """Parse a Go boolean. Raises ValueError, whose message names `option`."""
     if text in {"1", "true", "TRUE", "True", "t", "T"}:
         return True
     if text in {"0", "false", "FALSE", "False", "f", "F"}:
@@ -148,7 +148,11 @@ class _MountBuilder:
         return mount
 
     def _check_recursion(self, bind: dict[str, Any]) -> None:
-        """Raise ValueError if `bind-recursive` is given without the options that it needs."""
+        """Raise ValueError if `bind-recursive` is given without the options that it needs.
+
+        `writable` and `readonly` need a read-only mount; `readonly` also needs
+        `bind-propagation=rprivate`.
+        """
         is_forced = bind.get("ReadOnlyForceRecursive")
         option = f"bind-recursive={'readonly' if is_forced else 'writable'}"
         if (is_forced or bind.get("ReadOnlyNonRecursive")) and not self.read_only:
@@ -158,6 +162,7 @@ class _MountBuilder:
 
 
 def _parse_size(text: str) -> int:
+    """Parse a `tmpfs-size` such as "64m" to bytes. Raises ValueError."""
     from sampan.lib.units import parse_size_bytes
 
     try:
@@ -167,6 +172,7 @@ def _parse_size(text: str) -> int:
 
 
 def _parse_octal_mode(text: str) -> int:
+    """Parse an octal `tmpfs-mode`, with or without `0o`. Raises ValueError."""
     if text.removeprefix("0o").strip("01234567"):
         raise ValueError(f"invalid value for tmpfs-mode: {text}")
     return int(text, 8)

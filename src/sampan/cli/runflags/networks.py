@@ -32,7 +32,11 @@ class RequestedNetwork:
 
     @property
     def has_endpoint(self) -> bool:
-        """Return whether to send endpoint settings. A named predefined network may not need any."""
+        """Return whether to send endpoint settings.
+
+        That is so for the implicit network, a user-defined one, and any with an address, a driver
+        option or a gateway priority.
+        """
         settings = self.ipv4, self.ipv6, self.mac, self.link_local, self.driver_opts, self.priority
         return self.is_implicit or self.is_user_defined or any(settings)
 

@@ -58,7 +58,10 @@ def parse_expose(spec: str) -> list[str]:
 
 
 def read_ports(specs: list[str], exposed: list[str]) -> tuple[dict[str, object], Bindings]:
-    """Return ExposedPorts and PortBindings for all `-p` and `--expose` flags."""
+    """Return ExposedPorts and PortBindings for all `-p` and `--expose` flags, sorted by key.
+
+    Published ports are exposed too. Raises InvalidArgument for a malformed value.
+    """
     ports: dict[str, object] = {}
     bindings: Bindings = {}
     for spec in specs:

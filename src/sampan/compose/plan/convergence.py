@@ -158,7 +158,10 @@ class Convergence:
         return executor, self._plan_up(project, observed, stores_changes=changes is not None)
 
     def _prepare(self) -> tuple[Project, ObservedProject | None]:
-        """Upload files and fetch images; return the project and its state, or None if stale."""
+        """Upload files, pull and build images, and return the project and its state.
+
+        The state is None if an upload or an image action made it stale.
+        """
         project, observed = observe_files(self._api, self._project, self._observe())
         if project.sent_paths:
             from sampan.compose.apply.uploads import upload_files
@@ -171,6 +174,7 @@ class Convergence:
         return project, None if actions or project.sent_paths else observed
 
     def _list_engine_updated(self) -> set[str]:
+        """Return the names of the services whose containers the engine updates."""
         services = self._project.services
         rolling = self._options.plan.rolling
         return {
@@ -207,7 +211,11 @@ class Convergence:
     def _plan_up(
         self, project: Project, observed: ObservedProject, *, stores_changes: bool
     ) -> ProjectPlan:
-        """Return the plan with warnings and an update preview; check engine support for it."""
+        """Return the plan with its warnings and, if it has rolling updates, their preview.
+
+        Plans for the engine if it `stores_changes`, containers are to be started, and it updates
+        any service. Raises EngineTooOld if the engine does not support the plan.
+        """
         if stores_changes and self._options.plan.start and self._list_engine_updated():
             plan = self._plan_for_engine(project, observed)
         else:
@@ -223,7 +231,10 @@ class Convergence:
         return plan
 
     def _list_stale_warnings(self, observed: ObservedProject) -> list[str]:
-        """Return a warning for each image that needs the `--build` which the user left out."""
+        """Return a warning for each built image that is older than its source files.
+
+        Returns [] with `--build` or `--no-build`, and skips services whose pull policy is `build`.
+        """
         choice = self._options.images
         services = [service for service in self._project.services.values() if service.build]
         if choice.build or choice.no_build or not services:
@@ -285,7 +296,11 @@ def wait_until_running(
     members: dict[str, list[AwaitedContainer]],
     timeout_s: float,
 ) -> None:
-    """Wait until every service is running or healthy, or completed if another depends on that."""
+    """Wait until every service is running or healthy, or completed if another depends on that.
+
+    `containers` are listed by service. Waits for all services in parallel, reports progress, and
+    raises the first failure or timeout.
+    """
     waiter = ConditionWaiter(api, progress, timeout_s)
     gather(
         [

@@ -26,7 +26,11 @@ VOLUME = "volume"
 def list_image_tag_warnings(
     project: Project, service: ComposeService, container: ObservedContainer
 ) -> list[str]:
-    """Return the engine's warning for a service that an automatic update has given another tag."""
+    """Return the engine's warning for a service that an automatic update has given another tag.
+
+    Uses the service's update rule if the container has an update label, else the rules of all
+    services with the same image. Returns [] if there is no warning or a reference is invalid.
+    """
     from sampan.oci.tags import decide_keep_update
 
     same_image = [

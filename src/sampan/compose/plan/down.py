@@ -226,7 +226,11 @@ class DownExecutor(LightRecord, frozen=True):
         self.verbs.remove(container, volumes=self.options.volumes and not is_orphan)
 
     def _remove(self, kind: str, remove: Callable[[str], None], name: str) -> None:
-        """Remove a network, volume or image; only warn if it is missing or still in use."""
+        """Remove a network, volume or image, and report the progress.
+
+        Only warns if the object is missing or still in use. Any other EngineError is reported and
+        raised.
+        """
         reporter = StepReporter(self.verbs.progress, f"{kind} {name}")
         reporter.working("Removing")
         try:

@@ -142,7 +142,7 @@ def _explain_pull(
     """Return why the service's image must be pulled, or "" if it needn't.
 
     The reasons are the policy `always`, a missing image (unless the policy is `never` or `build`)
-    and an expired refresh period.
+    and an expired refresh period. Raises InvalidArgument for an unknown policy if the image exists.
     """
     if policy == ALWAYS:
         return "the pull policy is always"

@@ -90,7 +90,7 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
     networks: Mapping[str, ObservedNetwork] = {}
     volumes: Mapping[str, ObservedVolume] = {}
     images: Mapping[str, ObservedImage] = {}
-    copies: Mapping[str, Mapping[str, str]] = {}  # digests of injected files, by container and path
+    copies: Mapping[str, Mapping[str, str]] = {}  # by container and path
     stale: Mapping[str, Sequence[str]] = {}  # by container, mounts of files that were replaced
     updating: frozenset[str] = frozenset()  # the containers that another command is replacing
     knows_files: bool = False  # the engine reported which paths are missing on its host
@@ -179,7 +179,11 @@ def observe_images(api: EngineApi, references: Iterable[str]) -> dict[str, Obser
 
 
 def observe(api: EngineApi, project: Project, images: Sequence[str]) -> ObservedProject:
-    """Fetch, in parallel, all engine state that a plan for the project depends on."""
+    """Fetch, in parallel, the project's containers, networks, volumes, images and updates.
+
+    Includes one-off containers and omits missing objects. `observe_files` fills in the fields about
+    files.
+    """
     requests: list[Callable[[], Any]] = [
         lambda: [api.find_network(network.name) for network in project.networks.values()],
         lambda: [api.find_volume(volume.name) for volume in project.volumes.values()],

@@ -61,7 +61,7 @@ class PlanOptions(LightRecord, frozen=True, kw_only=True):
     start: bool = True
     rolling: bool = False
     atomic: bool = False
-    units: bool = False  # the engine can replace a unit (containers that share resources)
+    units: bool = False  # a unit is a group of containers that share resources
 
 
 def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -> ProjectPlan:
@@ -353,7 +353,11 @@ class _PlanBuilder:
         number: int = 0,
         container: ObservedContainer | None = None,
     ) -> None:
-        """Plan a container's creation or recreation, after everything that it refers to."""
+        """Plan a container's creation or recreation, and mark its service as replaced.
+
+        The action runs after all network and volume actions, and after the creations of the
+        services that it refers to.
+        """
         after = set(self._resource_action_ids)
         for other in list_references(service):
             after |= collect_ids(self._creations.get(other, ()))

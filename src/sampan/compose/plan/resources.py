@@ -26,8 +26,9 @@ def plan_resources(
 ) -> ResourcePlan:
     """Plan all networks and volumes of the project.
 
-    Raises NotFound if an external network or volume is missing, and Conflict if a network of the
-    project has the wrong key label.
+    A foreign resource only gives a warning; a changed volume is recreated only with
+    `recreate_volumes`. Raises NotFound if an external network or volume is missing, and Conflict if
+    a network of the project has the wrong key label.
     """
     actions: list[PlanAction] = []
     warnings: list[str] = []

@@ -13,7 +13,9 @@ def list_snapshot_warnings(
 ) -> list[str]:
     """Warn of each backend with data that the snapshots of the `updated` services leave out.
 
-    `mounted` has, by service, the volumes of its container, including those of its image.
+    `mounted` has, by service, the volumes of its container, including those of its image. Only
+    services with `snapshot: true` count, and only backends that such a service may use and that do
+    not depend on it.
     """
     services = project.get_all_services()
     snapshotted = [name for name in updated if read_snapshot_setting(project, name) == "true"]

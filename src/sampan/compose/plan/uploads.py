@@ -79,8 +79,8 @@ def observe_files(
 ) -> tuple[Project, ObservedProject]:
     """Query the engine about the project's host paths, and return the updated project and state.
 
-    The returned project includes the local files to upload, which are read here. Raises the errors
-    of `plan_uploads`.
+    The returned project includes the local files to upload, which are read here. If the engine
+    cannot describe files, at most a warning is added. Raises the errors of `plan_uploads`.
     """
     paths = list_host_paths(project)
     container_ids = [

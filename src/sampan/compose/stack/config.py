@@ -15,7 +15,10 @@ YamlMapping = dict[str, Any]  # a mapping that will be serialized as YAML
 
 
 def render_stack(project: Project, version: str) -> YamlMapping:
-    """Return the project in the stack file format; `version` is the file's version, or ""."""
+    """Return the project in the stack file format, without its name.
+
+    `version` is the file's version, or "" for `STACK_FILE_VERSION`.
+    """
     rendered = render_project(project)
     rendered.pop("name", None)
     for service in rendered["services"].values():

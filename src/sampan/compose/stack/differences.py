@@ -119,8 +119,9 @@ def _drop_defaults(parent: str, value: Any) -> Any:
 def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
     """Yield a short description of each difference between two parts of service specs.
 
-    Labels, sysctls, options and environment variables list their changed keys. Only the
-    FIELDS_WITH_VALUES show `old -> new`; other fields show just their name.
+    Labels, sysctls, options and environment variables list their changed keys. Other dicts are
+    compared recursively. Only the FIELDS_WITH_VALUES show `old -> new`; other fields show just
+    their name.
     """
     if before == after:
         return

@@ -47,7 +47,11 @@ def plan_stack(
 
 
 def _plan_file(client: Client, kind: str, body: Json, existing: Json | None) -> PlanRow:
-    """Decide whether a secret or config is created, updated or kept, with the reason."""
+    """Return the row that creates, updates or keeps a secret or config.
+
+    An existing object is updated if its content or its labels differ. Comparing a secret's content
+    sends a request.
+    """
     name = body["Name"]
     if existing is None:
         return "create", kind, name, REASON_MISSING
@@ -78,7 +82,11 @@ def _has_different_content(client: Client, kind: str, body: Json, existing: Json
 def _plan_services(
     client: Client, project: Project, policy: str, pin_image: PinImage
 ) -> Iterator[PlanRow]:
-    """Yield whether each service of the stack is created, updated or kept, and why."""
+    """Yield whether each service of the stack is created, updated or kept, and why.
+
+    An update's reason lists the differences, including a new image behind the same tag, and says
+    whether tasks are replaced. Warnings from `pin_image` are dropped.
+    """
 
     def get_file_id(kind: str, name: str) -> str:
         """Return a secret's or config's id, or "" if it is yet to be created."""

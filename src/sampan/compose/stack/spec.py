@@ -2,7 +2,7 @@
 
 Objects are named PROJECT_KEY and carry the stack's label, which is used to find them. Keys that
 Swarm does not support are rejected with file and line, so that a service never runs without a
-requested setting. Keys that are irrelevant to a stack (`build` together with `image`, `depends_on`,
+requested setting. Keys that don't apply to a stack (`build` together with `image`, `depends_on`,
 `expose`, `pull_policy`) are ignored.
 """
 

@@ -37,7 +37,10 @@ def list_attachments(record: HistoryRecord) -> list[BlobDescriptor]:
 
 
 def get_attachment(record: HistoryRecord, kind: str) -> BlobDescriptor:
-    """Return the record's attachment of a type, `provenance` or `sbom`. Raises Exit."""
+    """Return the record's first attachment of a type, which may be `provenance` or `sbom`.
+
+    Raises Exit if there is none.
+    """
     attachment_type = {"provenance": PROVENANCE_PREFIX, "sbom": SPDX_PREDICATE}.get(kind, kind)
     for blob in list_attachments(record):
         if get_attachment_type(blob) == attachment_type or (
@@ -50,7 +53,8 @@ def get_attachment(record: HistoryRecord, kind: str) -> BlobDescriptor:
 def list_materials(context: Context, record: HistoryRecord) -> list[dict[str, Any]]:
     """Return the sources that the build's provenance lists, with their digests.
 
-    Returns an empty list without provenance. Raises Exit if the provenance is not valid JSON.
+    Each is `{"URI", "Digests"}`. Returns an empty list without provenance. Raises Exit if the
+    provenance is not valid JSON.
     """
     provenances = [
         attachment

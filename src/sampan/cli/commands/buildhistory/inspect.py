@@ -137,7 +137,10 @@ def _format_record(document: Document) -> Iterator[str]:
 
 
 def _list_outcome_rows(document: Document) -> Iterator[tuple[str, str]]:
-    """Yield (title, value) rows for a build's start, duration, failure and steps."""
+    """Yield (title, value) rows for a build's start, duration, outcome and steps.
+
+    Only a failed or canceled build has an outcome row. The steps read `3/5 (40% cached)`.
+    """
     yield "Started:", document["StartedAt"][:19].replace("T", " ")
     running = " (running)" if document["Status"] == "running" else ""
     yield "Duration:", format_duration(document["Duration"]) + running

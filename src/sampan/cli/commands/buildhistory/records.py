@@ -97,7 +97,10 @@ def get_status(record: HistoryRecord) -> str:
 
 
 def get_repository(record: HistoryRecord) -> str:
-    """Return the git repository that a build came from, or "" if unknown."""
+    """Return the git repository that a build came from, or "" if unknown.
+
+    That is the `vcs:source` attribute, else a context that contains `.git`.
+    """
     source = record.FrontendAttrs.get("context", "")
     return record.FrontendAttrs.get("vcs:source") or (source if ".git" in source else "")
 

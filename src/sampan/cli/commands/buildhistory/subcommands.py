@@ -143,7 +143,8 @@ def _get_git_remote_url() -> str:
 def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """Delete build records and their local references. Return 1 if any deletion fails.
 
-    --all covers only completed builds. Raises Exit unless either --all or references are given.
+    Prints only errors, and continues after them. --all covers only completed builds. Raises Exit
+    unless either --all or references are given.
     """
     check_builder(context, flags)
     if bool(names) == flags.get_bool("all"):

@@ -32,7 +32,10 @@ class Builders:
 
     @property
     def current(self) -> str:
-        """Return the selected builder's name, or "default" if that builder does not exist."""
+        """Return the selected builder's name, or "default" if that builder does not exist.
+
+        BUILDX_BUILDER overrides the saved selection.
+        """
         name = self._name_from_env or str(_read_json(self._directory / "current").get("Name") or "")
         return name if name in self.list_all() else DEFAULT_BUILDER
 
@@ -73,6 +76,7 @@ class Builders:
         (self._directory / "instances" / name).unlink()
 
     def _write(self, path: Path, values: dict[str, Any]) -> None:
+        """Write a JSON file atomically, creating its directory with mode 0700."""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_atomic(path, encode(values).encode())
 

@@ -17,7 +17,11 @@ _PARTIAL_MATCH_FILTERS = frozenset({"id"})  # filters that accept a partial valu
 
 
 def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    """Print the build cache's records, then their totals unless only --format is given."""
+    """Print the build cache's records that match --filter, then their totals.
+
+    --verbose prints a block for each record instead of a table. --format omits the totals, unless
+    --verbose is given.
+    """
     check_builder(context, flags)
     items = _list_filtered(context, flags) if flags.get_list("filter") else _list_records(context)
     if flags.get_bool("verbose"):
@@ -72,10 +76,12 @@ def _list_filtered(context: Context, flags: Flags) -> list[CacheRecordJson]:
 
 
 def _format_time(timestamp: Any) -> str:
+    """Format a protobuf timestamp as RFC 3339; None gives ""."""
     return format_ns(timestamp.seconds * NANOS + timestamp.nanos) if timestamp is not None else ""
 
 
 def _format_last_used(item: CacheRecordJson) -> str:
+    """Return how long ago the record was last used, or "" if never."""
     last_used = item.get("LastUsedAt")
     return format_age(parse_ns(last_used) // NANOS) if last_used else ""
 

@@ -104,7 +104,8 @@ def _list_copy_containers(
 def run_compose_cp(context: ComposeContext, flags: Flags, args: list[str]) -> None:
     """Copy files to all containers of a service, or from the first; --index selects one.
 
-    Raises Exit unless exactly one of the two arguments names a service.
+    Shows progress unless an argument is "-". Raises Exit unless exactly one of the two arguments
+    names a service, or if there is no container.
     """
     source, target = args
     from_service, from_path = split_spec(source)

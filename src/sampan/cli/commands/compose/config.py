@@ -46,7 +46,8 @@ _LIST_FLAGS = (  # if several are given, the first in this order takes precedenc
 def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     """Print the project or one of its lists; --output writes the project to a file.
 
-    With --quiet, only validates the files. Raises Exit for an unsupported --format.
+    A list flag takes precedence over --quiet and --output. With --quiet, only validates the files.
+    Raises Exit for an unsupported --format.
     """
     list_flag = next((name for name in _LIST_FLAGS if flags.value(name)), "")
     if list_flag == "variables":
@@ -171,6 +172,7 @@ def _format_tree(
 
 
 def _sort_keys(value: Any) -> Any:
+    """Return a copy with the keys of all nested dicts sorted."""
     if isinstance(value, dict):
         return {key: _sort_keys(value[key]) for key in sorted(value)}
     return [_sort_keys(element) for element in value] if isinstance(value, list) else value

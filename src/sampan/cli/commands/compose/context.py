@@ -207,11 +207,14 @@ class ComposeContext:
 
     @property
     def progress(self) -> str:
-        """Return the progress mode: auto, tty, plain, json or quiet."""
+        """Return the progress mode from --progress, else COMPOSE_PROGRESS, else "auto"."""
         return self.flags.get_text("progress") or self.environment.get("COMPOSE_PROGRESS", "auto")
 
     def warn(self, text: str) -> None:
-        """Print a warning in Docker Compose's log format, unless it was printed already."""
+        """Print a warning to stderr in Docker Compose's log format.
+
+        Skips a text with which an earlier warning ends.
+        """
         if not any(warning.endswith(text) for warning in self._warnings):  # the engine repeats some
             self._warnings.append(text)
             self._log("warning", text)

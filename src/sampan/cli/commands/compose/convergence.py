@@ -47,7 +47,7 @@ SHARED_FLAGS = (
 
 
 def parse_scale_args(items: Sequence[str]) -> dict[str, int]:
-    """Parse SERVICE=NUM items. Raises Exit."""
+    """Parse SERVICE=NUM items to replica counts by service. Raises Exit for an invalid item."""
     counts = {}
     for item in items:
         name, equals, number = item.partition("=")
@@ -170,7 +170,7 @@ def converge(
 def print_dry_run(context: ComposeContext, project: Project, options: UpOptions) -> int:
     """Print the plan without changing anything; return 0 if there is nothing to do, else 2.
 
-    Also prints the downtime forecast, the scheduled jobs to create, and the warnings.
+    Also prints the downtime preview, the scheduled jobs to create, and the warnings.
     """
     with context.open_display() as display:
         preview = make_convergence(context, project, display, options, Flags(())).plan_dry_run()

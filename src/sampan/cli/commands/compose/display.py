@@ -70,6 +70,11 @@ class PlainProgress(StepDisplay):
             self._out.flush()
 
     def _format(self, event: StepEvent) -> str:
+        """Return the event's line: subject, status and detail.
+
+        The compact form has single spaces, and drops the detail's `Error response from daemon: `
+        prefix.
+        """
         if not event.near:
             return f" {event.subject}  {format_event(event)}"
         detail = event.detail.removeprefix("Error response from daemon: ")
@@ -124,6 +129,7 @@ class TerminalProgress(StepDisplay):
             row.ended_s = 0.0 if event.phase is StepPhase.WORKING else now_s
 
     def __exit__(self, *_failure: object) -> None:
+        """Stop the redraw thread, and draw the final state."""
         self._closed.set()
         self._thread.join()
         self._draw()

@@ -23,7 +23,8 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     """Remove the project's scheduled jobs, containers and networks.
 
     Volumes and images are removed only on request. A dry run prints the plan and returns 2 if
-    anything would change.
+    anything would change. Warns if a project that is known only by name has nothing to remove.
+    Raises Exit for an invalid --rmi value.
     """
     images = flags.get_text("rmi")
     if images not in {"", ALL, LOCAL}:

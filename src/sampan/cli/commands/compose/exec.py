@@ -15,7 +15,8 @@ def run_compose_exec(context: ComposeContext, flags: Flags, args: list[str]) -> 
     """Run a command in a service's container, and return its exit status, or 0 on detach.
 
     A TTY is allocated if stdin and stdout are terminals, unless -T or -d is set. `-e NAME` takes
-    its value from the environment or `.env`.
+    its value from the environment or `.env`. Raises Exit if the service has no such running
+    container.
     """
     service, *command = args
     container = get_running_container(context, service, flags.get_int("index"))

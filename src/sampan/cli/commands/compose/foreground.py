@@ -103,7 +103,8 @@ class AttachedUp:
     def run(self) -> int:
         """Start the project, print its output until it exits, and return the exit status.
 
-        Ctrl-C or SIGTERM stops the containers and returns 130.
+        The status is that of the --exit-code-from service, else of the container whose exit aborted
+        the command, else 0. Ctrl-C or SIGTERM stops the containers and returns 130.
         """
         deployment = Deployment(self._context, self._project, self._options, self._flags)
         previous = signal.signal(signal.SIGTERM, _raise_interrupt)
@@ -196,7 +197,10 @@ class AttachedUp:
         )
 
     def _prepare_watcher(self) -> Callable[[], object]:
-        """Start recording file changes for `--watch`; return a function that starts the watcher."""
+        """Start recording file changes, and return a function that starts the watcher thread.
+
+        Without `--watch`, neither does anything.
+        """
         if not self._flags.get_bool("watch"):
             return lambda: None
 
@@ -328,7 +332,10 @@ class AttachedUp:
             self._kill_all()
 
     def _report_stopped(self) -> None:
-        """Print the last lines and exit codes of the containers that were just stopped."""
+        """Print the last lines and exit codes of the watched containers that were just stopped.
+
+        Only attached services are shown. Gives up if no event arrives for `RESTART_GRACE_S`.
+        """
         self._join_readers()
         while self._running:
             try:

@@ -54,7 +54,11 @@ class CliImages(LightRecord, frozen=True):
         reporter.done("Pulled")
 
     def _stream_pull(self, service: ComposeService, reference: str) -> None:
-        """Pull for the service's platform; unless quiet, report each layer's status changes."""
+        """Pull for the service's platform, by default the tag `latest`.
+
+        Raises SampanError. Unless quiet, reports each layer's status changes, but not its byte
+        counts.
+        """
         from sampan.cli.commands.images.transfer import request_pull
         from sampan.cli.references import split_reference
 

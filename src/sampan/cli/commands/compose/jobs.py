@@ -82,7 +82,11 @@ class ProjectJobs:
                     )
 
     def _is_other_version(self, reference: str, rolled_back_images: Collection[str]) -> bool:
-        """Return whether the image was rolled back, or a service runs another version of it."""
+        """Return whether the job's image differs from the version that the services run.
+
+        That is so if it was rolled back and no running replica has it, or if a replica's image name
+        now refers to it while the replica runs other content. A missing image gives False.
+        """
         api = self._context.api
         content = self._find_image_content(reference)
         if content is None:
@@ -139,7 +143,8 @@ class ProjectJobs:
     def run(self, key: str) -> int:
         """Run a job now, print its output, and return its exit status.
 
-        Ctrl-C cancels the run. Raises NotFound if the job is not scheduled yet.
+        The run's error, if any, goes to stderr. Ctrl-C cancels the run and is raised again. Raises
+        NotFound if the job is not scheduled yet.
         """
         name = self._format_job_name(key)
         try:
@@ -181,7 +186,11 @@ class ProjectJobs:
 
 
 class JobChanges(ProjectJobs):
-    """The jobs that one `up` schedules and removes. The constructor rejects invalid jobs."""
+    """The jobs that one `up` schedules and removes.
+
+    The constructor rejects invalid jobs, and warns about orphaned jobs unless `remove_orphans` is
+    set.
+    """
 
     def __init__(self, context: ComposeContext, project: Project, *, remove_orphans: bool) -> None:
         super().__init__(context, project.name)

@@ -89,7 +89,10 @@ def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) 
 
 
 def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
-    """Group containers by Compose project into rows of name, status and files."""
+    """Group containers by Compose project into rows, sorted by name.
+
+    The keys are `Name`, `Status` (the state counts) and `ConfigFiles` (comma-separated, or "N/A").
+    """
     by_project: dict[str, list[ObservedContainer]] = {}
     for container in containers:
         by_project.setdefault(container.labels.get(PROJECT, ""), []).append(container)
@@ -135,7 +138,11 @@ def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> 
 
 
 def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    """List the project's volumes; with `names`, only those that the services' containers mount."""
+    """List the project's volumes; with `names`, only those that the services' containers mount.
+
+    Otherwise a loaded project hides undeclared volumes without Compose's volume label. --quiet
+    prints only the names.
+    """
     project = context.find_project()
     volumes = context.api.list_volumes([f"{PROJECT}={context.get_project_name()}"])
     if names:

@@ -68,7 +68,10 @@ def parse_health(item: ContainerJson) -> str:
 
 
 def make_listing(*, no_trunc: bool, show_engine: bool = False) -> Listing:
-    """Return the listing of containers, with its columns in the order of their JSON."""
+    """Return the listing of containers, with its columns in the order of their JSON.
+
+    `show_engine` adds an ENGINE column, also to the default table.
+    """
     columns: dict[str, Any] = {
         "Command": ("COMMAND", lambda item: format_command(item, no_trunc=no_trunc)),
         "CreatedAt": ("CREATED AT", lambda item: format_local_time(item["Created"])),
@@ -123,6 +126,8 @@ def _list_containers(
     """Fetch the containers that `compose ps` shows, sorted by name.
 
     Stopped and one-off containers need --all or a status filter. Hook containers are never shown.
+    Without `names`, `--orphans=false` limits them to the enabled services. Raises InvalidArgument
+    for an unknown filter, and NoSuchService.
     """
     statuses = _read_statuses(flags)
     check_services(context, names)

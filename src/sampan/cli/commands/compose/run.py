@@ -75,7 +75,7 @@ def _should_allocate_tty(flags: Flags) -> bool:
 def _read_oneoff_options(context: ComposeContext, flags: Flags, args: list[str]) -> OneOffOptions:
     """Convert the flags and command of `compose run` to a one-off container's settings.
 
-    A detached container gets no TTY.
+    A detached container gets no TTY. Raises Exit for invalid TTY flags.
     """
     detached = flags.get_bool("detach")
     return OneOffOptions(

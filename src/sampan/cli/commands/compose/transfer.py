@@ -122,7 +122,8 @@ def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) ->
     """Push the images of the services that have both `build` and `image`.
 
     Pushes run concurrently. Other services are reported as skipped, as are missing images with
-    --ignore-missing. A dry run pushes nothing.
+    --ignore-missing. A dry run pushes nothing. Raises the first failure unless
+    --ignore-push-failures is set.
     """
     project = context.get_project(
         names, with_dependencies=flags.get_bool("include-deps"), read_env_files=False

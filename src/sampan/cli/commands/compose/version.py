@@ -11,7 +11,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_compose_version(context: ComposeContext, flags: Flags, _args: list[str]) -> None:
-    """Print the Compose version; the default format adds Sampan's release on a terminal."""
+    """Print the emulated Compose version: the bare number with --short, as JSON, or as a line.
+
+    The default format adds a line with Sampan's release on a terminal.
+    """
     if flags.get_bool("short"):
         context.println(COMPOSE_VERSION)
     elif flags.get_text("format") == "json":

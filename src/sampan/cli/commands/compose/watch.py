@@ -142,7 +142,11 @@ class Watcher:
                 self._context.err(f"{error.message}\n")
 
     def _apply_reaction(self, service: str, reaction: WatchReaction) -> None:
-        """Rebuild a service, or sync files, run hooks and restart, according to the reaction."""
+        """Rebuild a service, or else sync files, run hooks and restart, as the reaction says.
+
+        Acts on the service's running containers, and prints each step unless quiet. Hook output is
+        always printed.
+        """
         if reaction.rebuild:
             self._print(f'Rebuilding service(s) ["{service}"] after changes were detected...')
             self._rebuild(service)
@@ -191,10 +195,11 @@ class Watcher:
     def _upload_archive(
         self, container: ObservedContainer, files: Mapping[Path, str], archive: bytes
     ) -> None:
-        """Extract the archive in the container. On failure, retry without the parent directories.
+        """Extract the archive in the container.
 
-        A directory entry cannot replace a symlink to a directory in the container, but files can be
-        written through the symlink.
+        On failure, retries without the parent directories, or raises if there are none. A directory
+        entry cannot replace a symlink to a directory in the container, but files can be written
+        through the symlink.
         """
         try:
             self._context.api.put_archive(container.id, "/", archive)
@@ -229,7 +234,10 @@ def _build_and_start(
 
 
 def _list_files(rule: ServiceWatchRule) -> list[Path]:
-    """List the existing files that a watch rule covers."""
+    """List the existing files that a watch rule covers, sorted and without directories.
+
+    A rule for a single file yields that file regardless of its patterns.
+    """
     root = rule.root
     if not root.is_dir():
         return [root] if root.exists() else []

@@ -64,8 +64,8 @@ def _copy_from_container(
 ) -> int:
     """Copy a container path to a local path, or as a tar archive to stdout for "-".
 
-    --follow-link resolves one symlink, and --archive keeps the owners. Returns 0. Raises Exit for
-    an invalid destination.
+    --follow-link resolves one symlink, and --archive keeps the owners. Reports a copy to a path on
+    a terminal, and returns 0. Raises Exit for an invalid destination.
     """
     path = container_path
     rename = ""
@@ -120,7 +120,10 @@ def _unpack(
 
 
 def _pack(source: CopySource, name: str, *, follow: bool) -> Iterator[bytes]:
-    """Yield the local source as a tar archive whose root is `name` ("" keeps the name)."""
+    """Yield the local source as a tar archive whose root is `name` ("" keeps the name).
+
+    A directory is packed recursively. `follow` resolves a source that is a symlink.
+    """
     from sampan.cli.tarwriter import END_OF_ARCHIVE, Packer
 
     packer = Packer()
@@ -152,7 +155,9 @@ def _copy_to_container(
 ) -> int:
     """Copy a local path, or for "-" a tar archive from stdin, into the container.
 
-    Raises Exit if the source is missing or the destination has the wrong type.
+    --follow-link follows a symlink source, and --archive keeps the owners. Reports a copied path on
+    a terminal, and returns 0. Raises Exit if the source is missing or the destination has the wrong
+    type.
     """
     source = (
         None

@@ -52,6 +52,7 @@ def get_base_name(path: str) -> str:
 
 
 def is_written_as_directory(path: str) -> bool:
+    """Return whether the path is "." or ends in "/" or "/."."""
     return path.endswith(("/", "/.")) or path == "."
 
 
@@ -117,9 +118,9 @@ def stat_local_target(path: str) -> CopyTarget:
 
 
 def stat_local_source(path: str, *, follow: bool) -> CopySource:
-    """Stat a local source.
+    """Stat a local source, following a symlink with `follow` or a trailing "/" or "/.".
 
-    Raises Exit if the path is missing, or if it ends in "/" or "/." but is not a directory.
+    Raises Exit if the path is missing, or if it has such a suffix but is not a directory.
     """
     try:
         path_stat = os.stat(path) if follow or is_written_as_directory(path) else os.lstat(path)

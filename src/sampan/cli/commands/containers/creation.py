@@ -49,6 +49,7 @@ def make_create_body(context: Context, flags: Flags, args: list[str]) -> dict[st
 
 
 def _check_pull_policy(policy: str) -> None:
+    """Raise InvalidArgument unless the policy is always, missing, never or ""."""
     if policy not in {ALWAYS, MISSING, NEVER, ""}:
         raise InvalidArgument(
             f"invalid pull option: '{policy}': must be one of "

@@ -33,7 +33,10 @@ DEFAULT_COLUMNS = ("ID", "Image", "Command", "RunningFor", "Status", "Ports", "N
 
 
 def _format_names(item: Item, *, no_trunc: bool) -> str:
-    """Join a container's names with commas; leave out link aliases unless `no_trunc`."""
+    """Return a container's first name that is not a link alias, without the leading slash.
+
+    With `no_trunc`, or if there is no such name, all names are joined with commas.
+    """
     names = [str(name).removeprefix("/") for name in item.get("Names") or ()]
     if not no_trunc:
         names = [name for name in names if "/" not in name][:1] or names
@@ -43,7 +46,8 @@ def _format_names(item: Item, *, no_trunc: bool) -> str:
 def _format_image(item: Item, *, no_trunc: bool) -> str:
     """Format a container's image for `ps`, shortened unless `no_trunc`.
 
-    An ID is shortened. A name loses its digest and the `docker.io/` and `library/` prefixes.
+    An empty image gives `<no image>`, and an ID is shortened. A name loses its digest and the
+    `docker.io/` and `library/` prefixes.
     """
     image = str(item.get("Image") or "")
     if not image:

@@ -29,6 +29,7 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def _read_time_flag(flags: Flags, name: str) -> str:
+    """Convert a time flag to its query value. Raises InvalidArgument, which names the flag."""
     from sampan.cli.commands.system.events import parse_time_flag
 
     try:

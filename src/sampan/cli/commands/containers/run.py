@@ -121,6 +121,7 @@ def _preload_response_reader() -> None:
 
 
 def _list_attached_streams(body: dict[str, Any]) -> list[str]:
+    """Return those of "stderr", "stdin" and "stdout" that the create body attaches."""
     fields = {"stderr": "AttachStderr", "stdin": "AttachStdin", "stdout": "AttachStdout"}
     return [name for name, field in fields.items() if body[field]]
 

@@ -89,7 +89,8 @@ class SingleRequestRun:
         """Copy the streams until the container exits, and return its exit status.
 
         Prints the engine's diagnosis, if any, to stderr. Raises Detached if the user detaches,
-        ConnectFailed if the stream ends without a status, and SampanError if the wait fails.
+        ConnectFailed if the stream ends without a status, and SampanError if the wait fails. A TTY
+        follows the terminal's size; `resource` is "containers" or "exec", for the resize route.
         """
         frames = _RunFrameWriter()
         session = AttachSession(

@@ -29,7 +29,11 @@ def _start_all(context: Context, names: list[str]) -> int:
 
 
 def _start_attached(context: Context, flags: Flags, name: str) -> int:
-    """Start a container with stdio attached, and return its exit status, or 0 on detach."""
+    """Start a container with stdio attached, and return its exit status, or 0 on detach.
+
+    Stdin is attached only with --interactive and an open stdin. Signals are forwarded only without
+    a TTY. Raises Exit if a terminal is needed and stdin is not one.
+    """
     client = context.client
     inspected = client.get(container_path(name, "/json"))
     container = inspected["Id"]

@@ -31,7 +31,10 @@ CLEAR_SCREEN = "\033[H\033[J"
 
 
 def compute_cpu_percent(sample: Sample) -> float:
-    """Return the CPU usage in percent of one CPU: two busy CPUs are 200."""
+    """Return the CPU usage since the previous sample, in percent: two busy CPUs are 200.
+
+    Returns 0 unless both the container's and the system's counters advanced.
+    """
     current = sample["cpu_stats"]
     previous = sample.get("precpu_stats") or {}
     cpu_delta = current["cpu_usage"]["total_usage"] - previous.get("cpu_usage", {}).get(
@@ -79,6 +82,7 @@ def _format_memory_percent(sample: Sample) -> str:
 
 
 def _format_memory_usage(sample: Sample) -> str:
+    """Return "usage / limit" in binary units."""
     limit = (sample.get("memory_stats") or {}).get("limit") or 0
     return f"{format_binary_size(compute_memory_bytes(sample))} / {format_binary_size(limit)}"
 
@@ -98,7 +102,7 @@ class StatsReading:
         self.is_done = False
 
     def follow(self, context: Context, *, stream: bool) -> None:
-        """Read the container's stats, keeping the newest sample or the failure."""
+        """Read the container's stats, keep the newest sample or the failure, and set `is_done`."""
         query = [("stream", "1" if stream else "0")]
         try:
             response = context.client.call(
@@ -156,6 +160,7 @@ def _start_readers(
 
 
 def _list_container_ids(context: Context, *, include_stopped: bool) -> list[str]:
+    """Return the short IDs of the running containers, or of all with `include_stopped`."""
     query = [("all", "1")] if include_stopped else []
     return [shorten_id(item["Id"]) for item in context.client.get("/containers/json", query)]
 

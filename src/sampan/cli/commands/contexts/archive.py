@@ -37,7 +37,10 @@ def _pack(stored: StoredContext) -> bytes:
 
 
 def _unpack(packed: bytes) -> dict[str, bytes]:
-    """Return an exported context's files by name. Raises Exit for any other archive."""
+    """Return an exported context's regular files by name, each cut to `MAX_ARCHIVE_BYTES`.
+
+    Raises Exit for an invalid tar archive, or a file other than meta.json and `tls/ENDPOINT/FILE`.
+    """
     files: dict[str, bytes] = {}
     try:
         with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
@@ -64,8 +67,8 @@ def _is_safe_tls_path(name: str) -> bool:
 def run_context_export(context: Context, _flags: Flags, arguments: list[str]) -> None:
     """Write a context and its TLS files to a new file with mode 0600, or to stdout for "-".
 
-    The default file is `NAME.dockercontext`. Raises Exit for the default context, an existing file,
-    or output to a terminal.
+    The default file is `NAME.dockercontext`; a written file is reported on stderr. Raises Exit for
+    the default context, an existing file, or output to a terminal.
     """
     name = arguments[0]
     if name == DEFAULT_CONTEXT:

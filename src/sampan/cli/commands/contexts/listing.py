@@ -45,7 +45,10 @@ def _shorten_error(row: dict[str, Any]) -> str:
 
 
 def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    """List the contexts; the default table marks the current one with `*`."""
+    """List the contexts; --quiet prints only their names.
+
+    The default table marks the current context with `*` and shortens errors.
+    """
     rows = _list_rows(context)
     format_text = flags.get_text("format")
     if flags.get_bool("quiet"):

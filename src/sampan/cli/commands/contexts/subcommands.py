@@ -38,7 +38,7 @@ def _load_context(context: Context, name: str) -> StoredContext:
 
 
 def _parse_endpoint(text: str) -> dict[str, str]:
-    """Parse `host=..,ca=..`. Raises Exit."""
+    """Parse `host=..,ca=..` to a dict. Raises Exit for an unknown key or a missing "="."""
     endpoint: dict[str, str] = {}
     for field in text.split(","):
         key, equals, value = field.partition("=")
@@ -57,7 +57,10 @@ def _parse_endpoint(text: str) -> dict[str, str]:
 
 
 def _read_tls_material(options: dict[str, str]) -> dict[str, bytes] | None:
-    """Read the named TLS files; return None if none is named. Raises Exit if one is unreadable."""
+    """Read the `ca`, `cert` and `key` files, keyed by their stored path such as `docker/ca.pem`.
+
+    Returns None if none is named. Raises Exit if one is unreadable.
+    """
     material = {}
     for key, name in zip(_TLS_KEYS, TLS_FILE_NAMES, strict=True):
         if path := options.get(key, ""):
@@ -150,8 +153,8 @@ def run_context_update(context: Context, flags: Flags, names: list[str]) -> None
 def run_context_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """Remove contexts, and return 1 if any removal fails.
 
-    Removing the current context requires --force, and switches to the default context. --force also
-    ignores missing contexts. "default" cannot be removed.
+    Prints each name or error. Removing the current context requires --force, and switches to the
+    default context. --force also ignores missing contexts. "default" cannot be removed.
     """
 
     def remove(name: str) -> None:
@@ -209,7 +212,10 @@ def run_context_show(context: Context, _flags: Flags, _names: list[str]) -> None
 
 
 def run_context_inspect(context: Context, flags: Flags, names: list[str]) -> int:
-    """Print contexts, by default the current one, with `TLSMaterial` and `Storage` added."""
+    """Print contexts, by default the current one, with `TLSMaterial` and `Storage` added.
+
+    Returns 1 if any cannot be loaded.
+    """
     from sampan.cli.commands.inspect import print_objects as show_objects
 
     def get(name: str) -> dict[str, Any]:

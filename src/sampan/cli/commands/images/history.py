@@ -53,6 +53,7 @@ def make_listing(*, no_trunc: bool, human: bool) -> Listing:
 
 
 def run_history(context: Context, flags: Flags, names: list[str]) -> None:
+    """Print an image's build steps, optionally for one --platform; --quiet prints only IDs."""
     query = make_platform_query(flags.get_text("platform"))
     steps = context.client.get(image_path(names[0], "/history"), query)
     make_listing(no_trunc=flags.get_bool("no-trunc"), human=flags.get_bool("human")).print_items(

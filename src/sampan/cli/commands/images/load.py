@@ -47,7 +47,11 @@ def run_save(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_import(context: Context, flags: Flags, args: list[str]) -> None:
-    """Create an image from a file system tarball in a file, at a URL or on stdin."""
+    """Create an image from a file system tarball, and print the engine's progress.
+
+    The source is a file, "-" for stdin, or an HTTP(S) URL that the engine fetches. Raises Exit if
+    the file cannot be opened.
+    """
     source = args[0]
     query = [("changes", change) for change in flags.get_list("change")]
     if flags.get_text("message"):

@@ -102,7 +102,7 @@ def _list_image_rows(image: Item) -> list[Row]:
 
 
 def _list_platform_rows(manifests: list[Item]) -> Iterator[Row]:
-    """Yield a row of the image tree for each platform's manifest."""
+    """Yield a row for each manifest: branch and platform, short ID, both sizes, and "U" if used."""
     for manifest in manifests:
         branch = "└─" if manifest is manifests[-1] else "├─"
         sizes = manifest["Size"]

@@ -74,7 +74,11 @@ def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list
 def _resolve_references(
     source_args: list[SourceArgument], tags: list[Reference]
 ) -> list[Reference]:
-    """Return a full reference for each source. Raises Exit if its repository is ambiguous."""
+    """Return a full reference for each source.
+
+    A digest or descriptor gets the repository that the other sources and the tags share. Raises
+    Exit unless there is exactly one.
+    """
     named = [source_arg.reference for source_arg in source_args if source_arg.reference is not None]
     repositories = {reference.name for reference in [*named, *tags]}
     references = []

@@ -37,7 +37,7 @@ class IndexSource:
 
 @dataclass(frozen=True, slots=True)
 class CombinedIndex:
-    """The new index. `parts` are the entries to copy, each with the number of its source."""
+    """The new index. `entries` are the manifests to copy, each with the number of its source."""
 
     entry: DescriptorJson
     data: bytes
@@ -87,7 +87,8 @@ def combine(
     """Combine the sources' images into one index. Raises NotFound if none is for `platforms`.
 
     Entries are deduplicated by digest. If all are Docker manifests, the result is a Docker manifest
-    list, and the annotations are ignored.
+    list, and the annotations are ignored. A single source that nothing changes keeps its bytes,
+    unless it is an image and `prefer_index` is set.
     """
     first = sources[0].entry
     keeps_bytes = len(sources) == 1 and not annotations and (is_index(first) or not prefer_index)

@@ -68,7 +68,11 @@ def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[st
 async def _describe_reference(
     context: Context, reference: Reference, format_text: str, *, raw: bool
 ) -> str:
-    """Fetch an image's manifest and return it raw, readable, or through a template."""
+    """Fetch an image's manifest and return it raw, readable, or through a template.
+
+    An empty format and `{{.Manifest}}` give the readable form. Configs and attestations are fetched
+    only if the template may use them.
+    """
     async with open_registries(context) as images:
         repository, blob = await images.resolve(reference)
         if raw:

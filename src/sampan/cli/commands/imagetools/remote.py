@@ -93,7 +93,7 @@ class RemoteImages:
         )
 
     async def push_manifest(self, target: Reference, data: bytes, media_type: str) -> None:
-        """Push a manifest or index under the target's tag."""
+        """Push a manifest or index under the target's tag, by default `latest`."""
         pusher = await self._open_pusher(target)
         await pusher.put_manifest(target.tag or "latest", data, media_type)
 

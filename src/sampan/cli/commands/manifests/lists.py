@@ -174,6 +174,7 @@ class ManifestLists:
 
 
 def _make_file_name(reference: Reference) -> str:
+    """Return the reference with ":" replaced by "-" and "/" by "_"."""
     return str(reference).replace(":", "-").replace("/", "_")
 
 

@@ -79,8 +79,8 @@ async def _make_list_entry(
 def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> None:
     """Fetch the images' manifests and store them in a local list.
 
-    Images that the list already has are not fetched again. Raises Exit if the list exists and
-    --amend is not set.
+    Prints a confirmation. Images that the list already has are not fetched again. Raises Exit if
+    the list exists and --amend is not set.
     """
     lists = _open_lists(context)
     list_ref = _parse_name(names[0])
@@ -153,7 +153,11 @@ def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> No
 
 
 async def _print_remote(context: Context, flags: Flags, reference: Reference) -> None:
-    """Print an image or a list from its registry, without entries of unknown digest algorithms."""
+    """Print an image or a list from its registry.
+
+    Raises NotFound if it is missing. With --verbose, each image of a list is fetched and printed
+    with its details, except entries with an unknown digest algorithm.
+    """
     verbose = flags.get_bool("verbose")
     async with open_registries(
         context, [reference] if flags.get_bool("insecure") else ()

@@ -20,6 +20,10 @@ def _read_driver_options(flags: Flags) -> dict[str, str]:
 
 
 def run_network_connect(context: Context, flags: Flags, args: list[str]) -> None:
+    """Connect a container to a network with the endpoint settings of the flags; print nothing.
+
+    Raises Exit for an invalid --driver-opt.
+    """
     network, container = args
     ipam = {
         "IPv4Address": flags.get_text("ip"),
@@ -39,6 +43,7 @@ def run_network_connect(context: Context, flags: Flags, args: list[str]) -> None
 
 
 def run_network_disconnect(context: Context, flags: Flags, args: list[str]) -> None:
+    """Disconnect a container from a network, passing --force on; print nothing."""
     network, container = args
     context.client.post(
         network_path(network, "/disconnect"),

@@ -28,7 +28,8 @@ def _check_subnets(subnets: list[str]) -> None:
 def read_ipam_pools(flags: Flags) -> list[dict[str, object]]:
     """Return the subnets, each with the gateway, range and auxiliary addresses that lie in it.
 
-    Raises Exit for an address that lies in no subnet, or for two gateways or ranges in one.
+    Raises Exit for a malformed value, overlapping subnets, an address that lies in no subnet, or
+    two gateways or ranges in one.
     """
     subnets = flags.get_list("subnet")
     pools: dict[str, dict[str, object]] = {subnet: {"Subnet": subnet} for subnet in subnets}
@@ -56,7 +57,10 @@ def _find_subnet(pools: dict[str, dict[str, object]], address: str) -> str | Non
 def _assign_to_pools(
     pools: dict[str, dict[str, object]], addresses: list[str], key: str, noun: str
 ) -> None:
-    """Store each address under `key` in the subnet that contains it. Raises Exit."""
+    """Store each address under `key` in the pool whose subnet contains it.
+
+    Raises Exit, with `noun` in the message, if no subnet matches or the pool already has that key.
+    """
     if addresses and not pools:
         raise Exit(1, "every ip-range or gateway must have a corresponding subnet")
     for address in addresses:

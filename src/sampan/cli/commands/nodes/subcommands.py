@@ -84,6 +84,7 @@ def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_node_rm(context: Context, flags: Flags, names: list[str]) -> int:
+    """Remove nodes from the swarm and print each name or error; return 1 if any removal fails."""
     query = [("force", "1")] if flags.get_bool("force") else []
     return for_each(
         context, names, lambda name: context.client.delete(node_path(name), query) or name

@@ -27,7 +27,11 @@ _COLUMNS: Columns = {
 
 
 def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
-    """Add an alert receiver, and print its ID and setup hints. "-" reads the URL from stdin."""
+    """Add an alert receiver and print its ID. "-" reads the URL from stdin.
+
+    Stderr gets the URL formats for a generic webhook, the engine's warning, a reminder about the
+    other nodes of a swarm, and the command to test the receiver.
+    """
     url = sys.stdin.readline() if urls[0] == "-" else urls[0]
     body = {"URL": url, "Heartbeat": flags.get_bool("heartbeat")}
     receiver = call_recorder(context, "POST", "alerts", [], body)

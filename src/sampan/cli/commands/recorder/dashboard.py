@@ -6,7 +6,11 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _list_engine_options(context: Context) -> list[str]:
-    """Return the options with which a copied command reaches this engine from another terminal."""
+    """Return the options with which a copied command reaches this engine from another terminal.
+
+    These are `-H ADDRESS` or `--context NAME` if a flag or environment variable selected the
+    engine, else none.
+    """
     if context.host or (context.environment.get("DOCKER_HOST") and not context.context_flag):
         return ["-H", context.default_address]
     has_context = context.context_flag or context.environment.get("DOCKER_CONTEXT")

@@ -33,7 +33,10 @@ def _render_sparkline(report: dict[str, Any], values: dict[int, float], scale: f
 
 
 def _render_series(report: dict[str, Any], series: dict[str, Any]) -> str:
-    """Render a subject's usage charts, a row of deploy marks, and its domains' request charts."""
+    """Render a subject's name, usage charts, deploy marks and its domains' request charts.
+
+    The row of deploy marks is omitted without deploys.
+    """
     text = f"{series['Subject']}\n{_render_usage_charts(report, series)}"
     if deploys := series.get("Deploys"):
         positions = {

@@ -134,7 +134,11 @@ def _format_host_metrics(status: dict[str, Any]) -> str:
 
 
 def run_status(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    """Print problems, recent events, advice and host metrics. Return 1 if a problem is open."""
+    """Print problems, recent events, advice and host metrics.
+
+    Return 1 if a problem is open. Also prints the container counts and the last backup. --format
+    prints the raw status instead.
+    """
     status = call_recorder(context, "GET", "status", [])
     if not print_if_formatted(context, flags, status):
         advice = [
@@ -220,6 +224,7 @@ def run_why(context: Context, flags: Flags, args: list[str]) -> None:
     subject = history["Subject"]
     no_events = f"Nothing is recorded about {subject}{' in that time' if times else ''}"
     summary = f"{_format_event(headline, history['Context']) if headline else no_events}.\n"
+    # `Over` is the event that resolved the headline's problem.
     if resolution := history.get("Over"):
         prefix = formatting.format_resolved_prefix(resolution["What"], resolution["Time"])
         summary = f"{colorize(prefix, _GREEN)} {summary}"

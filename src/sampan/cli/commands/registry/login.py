@@ -23,7 +23,10 @@ def _make_auth_key(server: str) -> str:
 
 
 def _read_password(flags: Flags) -> str:
-    """Return the password from stdin or --password, or "". Raises Exit for invalid flags."""
+    """Return the password from stdin, without its final line break, or from --password, or "".
+
+    Raises Exit if --password-stdin is combined with --password, or has no --username.
+    """
     if flags.get_bool("password-stdin"):
         if flags.is_set("password"):
             raise Exit(1, "--password and --password-stdin are mutually exclusive")
@@ -100,7 +103,10 @@ def _try_stored_login(context: Context, key: str) -> bool:
 
 
 def _authenticate(context: Context, auth: dict[str, str]) -> dict[str, str]:
-    """Have the engine check registry credentials, and return its response."""
+    """Have the engine check registry credentials, and return its response, or {} if it is empty.
+
+    Raises EngineError if the login fails.
+    """
     response = context.client.post("/auth", body=auth)
     return response if isinstance(response, dict) else {}
 

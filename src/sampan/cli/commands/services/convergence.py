@@ -113,10 +113,10 @@ def _show_bar(display: ServiceProgressDisplay, name: str, task: Document) -> Non
 def _show_job(
     display: ServiceProgressDisplay, service: Document, tasks: list[Document], nodes: set[str]
 ) -> bool:
-    """Show the progress of a job; return whether all its tasks are complete.
+    """Show the progress of a job; return whether it has reached its desired completions.
 
-    A global job needs one completion per node that has a task. Only tasks on `nodes` count as
-    active.
+    A global job needs one completion per node that has a task, and is not complete without any.
+    Only tasks on `nodes` count as active.
     """
     job = service["Spec"]["Mode"].get("ReplicatedJob")
     completed = sum(_get_state(task) == "complete" for task in tasks)

@@ -22,6 +22,7 @@ MODE_NAMES = {
 
 
 def format_mode(service: Service) -> str:
+    """Return the mode's display name, such as "replicated job", or "" if it is unknown."""
     mode = service["Spec"].get("Mode") or {}
     return next((name for key, name in MODE_NAMES.items() if mode.get(key) is not None), "")
 
@@ -80,6 +81,7 @@ def _format_range(first: int, last: int) -> str:
 
 
 def _get_image(service: Service) -> str:
+    """Return the service's image without digest, `docker.io/` and `library/`, or ""."""
     container = service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
     return shorten_image(container.get("Image", ""))
 

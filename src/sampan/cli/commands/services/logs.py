@@ -42,7 +42,10 @@ class TaskPrefixes:
         return text.ljust(self.width)
 
     def _fetch_task_name(self, identifier: str) -> str:
-        """Look a task up by id and return its name for log prefixes, or else its id."""
+        """Return a task's `NAME.ID` for log prefixes, or only the ID if the lookup fails.
+
+        The ID is shortened unless --no-trunc is set; --no-task-ids omits it after a name.
+        """
         short = identifier if self._flags.get_bool("no-trunc") else identifier[:SHORT_ID_LENGTH]
         try:
             task = self._client.get(f"/tasks/{quote(identifier)}")

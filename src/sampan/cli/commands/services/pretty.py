@@ -64,7 +64,7 @@ def _format_scaling(scaling: Document) -> str:
 
 
 def describe_scaling(scaling: Document) -> str:
-    """Return the autoscaler's last change of a service, with its time and reason."""
+    """Return the autoscaler's last change, such as "2 -> 4 5 minutes ago: REASON"."""
     age = format_age(parse_seconds(scaling["ChangedAt"])).lower()
     return f"{scaling['Before']} -> {scaling['After']} {age}: {scaling['Reason']}"
 

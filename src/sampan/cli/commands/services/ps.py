@@ -95,6 +95,7 @@ def _format_state(task: Task) -> str:
 
 
 def _format_ports(task: Task) -> str:
+    """Join the task's published ports with commas, each as `*:80->8080/tcp`."""
     ports = (task["Status"].get("PortStatus") or {}).get("Ports") or ()
     return ",".join(
         f"*:{port.get('PublishedPort', 0)}->{port.get('TargetPort', 0)}/{port.get('Protocol', '')}"

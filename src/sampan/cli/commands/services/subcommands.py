@@ -54,7 +54,11 @@ def post_update(
 def wait_unless_detached(
     context: Context, flags: Flags, service_id: str, *, is_update: bool = False
 ) -> None:
-    """Show the progress until the service has converged, unless `--detach` is on."""
+    """Show the progress until the service has converged, unless `--detach` is on.
+
+    --quiet hides the progress. Raises Exit if an update is paused or, with `is_update`, rolled
+    back.
+    """
     if flags.get_bool("detach"):
         return
     from sampan.cli.commands.services.convergence import wait_until_converged
@@ -183,6 +187,7 @@ def run_service_rebalance(context: Context, flags: Flags, names: list[str]) -> i
 
 
 def run_service_rm(context: Context, _flags: Flags, names: list[str]) -> int:
+    """Remove services and print each name or error; return 1 if any removal fails."""
     return for_each(context, names, lambda name: context.client.delete(service_path(name)) or name)
 
 

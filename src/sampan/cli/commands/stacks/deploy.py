@@ -43,7 +43,8 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
     """Deploy a stack. --prune first removes services that are no longer in its files.
 
     With --detach=false, waits for each service to converge. A dry run prints the plan and returns 2
-    if anything would change. Raises Exit unless this node is a swarm manager.
+    if anything would change. Raises Exit for an invalid name or --resolve-image value, or unless
+    this node is a swarm manager.
     """
     name = args[0]
     _check_stack_name(name)
@@ -79,14 +80,17 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
 
 
 def _prune_services(context: Context, project: Project) -> None:
-    """Remove the stack's services that its Compose files no longer define."""
+    """Remove the stack's services that its Compose files no longer define, printing each one."""
     for service in list_orphaned_services(context.client, project):
         context.println(f"Removing service {service['Spec']['Name']}")
         context.client.delete(service_path(service["ID"]))
 
 
 def _create_networks(context: Context, project: Project) -> None:
-    """Create the stack's networks that don't exist yet."""
+    """Create the stack's used networks that don't exist yet, printing each one.
+
+    Raises InvalidArgument if an external network is missing or not swarm-scoped.
+    """
     for name, network in list_missing_networks(context.client, project).items():
         context.println(f"Creating network {name}")
         context.client.post("/networks/create", body=make_network_body(project, network, name))

@@ -72,7 +72,10 @@ def _warn_of_env_files(context: Context, options: LoadOptions) -> None:
 
 
 def _override_ports(service: ComposeService) -> ComposeService:
-    """Keep the last entry for each published port, as `docker stack` merges files."""
+    """Keep the last entry for each published port and protocol, as `docker stack` merges files.
+
+    Entries without a fixed published port are all kept.
+    """
     last = {(port.published, port.protocol or "tcp"): port for port in service.ports}
     ports = tuple(
         port

@@ -30,6 +30,7 @@ def run_stack_ls(context: Context, flags: Flags, _args: list[str]) -> None:
 
 
 def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
+    """Return the --filter values plus a label filter for the named stack."""
     filters = flags.get_filters()
     filters["label"] = [*filters.get("label", ()), f"{NAMESPACE_LABEL}={name}"]
     return filters

@@ -40,7 +40,7 @@ def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def _remove_object(context: Context, kind: str, item: dict[str, Any]) -> bool:
-    """Remove one object, print any error, and return whether the removal succeeded.
+    """Announce and remove one object, print any error, and return whether it was removed.
 
     A network is retried for about five seconds, because containers may still be disconnecting.
     """

@@ -14,6 +14,7 @@ AVAILABILITIES = ("active", "pause", "drain")
 
 
 def _check_availability(text: str) -> str:
+    """Return the text if it is active, pause or drain; otherwise raise ValueError."""
     if text not in AVAILABILITIES:
         raise ValueError(
             f'invalid availability "{text}", only "active", "pause" and "drain" are supported'
@@ -22,7 +23,11 @@ def _check_availability(text: str) -> str:
 
 
 def add_default_port(text: str) -> str:
-    """Return host[:port] with the port 2377 if it has none. Raises ValueError."""
+    """Return host[:port] with the port 2377 if it has none.
+
+    An IPv6 address without brackets never counts as having a port. Raises ValueError for a port
+    that is not a number.
+    """
     host, colon, port = text.rpartition(":")
     if text.startswith("[") and text.endswith("]"):
         return f"{text}:2377"
@@ -104,6 +109,7 @@ def run_swarm_join(context: Context, flags: Flags, args: list[str]) -> None:
 
 
 def run_swarm_leave(context: Context, flags: Flags, _args: list[str]) -> None:
+    """Make this node leave the swarm, passing --force on, and print a confirmation."""
     context.client.post("/swarm/leave", [("force", "1")] if flags.get_bool("force") else [])
     context.println("Node left the swarm.")
 

@@ -38,7 +38,7 @@ def run_swarm_ca(context: Context, flags: Flags, _args: list[str]) -> None:
     """Print the root CA certificate, after rotating it if --rotate is set.
 
     With --detach, starts the rotation and returns without printing. Raises Exit for CA flags
-    without --rotate, or for --ca-key without --ca-cert.
+    without --rotate, for --ca-key without --ca-cert, or if the swarm reports no CA.
     """
     client = context.client
     swarm = client.get("/swarm")
@@ -66,7 +66,7 @@ def run_swarm_ca(context: Context, flags: Flags, _args: list[str]) -> None:
 
 
 def _wait_for_rotation(client: Client) -> str:
-    """Wait until all nodes have certificates of the new root, and return that root."""
+    """Poll without a timeout until the CA rotation ends, and return the new root certificate."""
     while True:
         swarm = client.get("/swarm")
         if not swarm.get("RootRotationInProgress"):

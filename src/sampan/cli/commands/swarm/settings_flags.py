@@ -7,7 +7,12 @@ _INVALID_FIELD_MESSAGE = "invalid field '{}' must be a key=value pair"
 
 
 def parse_external_ca(text: str) -> dict[str, Any]:
-    """Parse `protocol=cfssl,url=https://..,cacert=FILE` and further options. Raises ValueError."""
+    """Parse `protocol=cfssl,url=https://..,cacert=FILE` and further options.
+
+    Returns `Protocol`, `URL`, `CACert` (the file's text) and `Options` (all other keys). Raises
+    ValueError for a malformed field, an unreadable file, a protocol other than cfssl, or a missing
+    protocol or URL.
+    """
     from pathlib import Path
 
     from sampan.lib.text.csvfields import split_fields

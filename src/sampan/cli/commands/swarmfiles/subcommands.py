@@ -41,7 +41,8 @@ def _read_content(path: str) -> bytes:
 def format_file(item: dict[str, Any], kind: str) -> str:
     """Format a secret or config for `inspect --pretty`.
 
-    Lists its editions, if any. A config's data is included; a secret's never is.
+    Lists its content revisions (`Editions`), if any. A config's data is included; a secret's never
+    is.
     """
     spec = item["Spec"]
     is_secret = kind == "secret"  # Docker aligns secrets with spaces
@@ -91,7 +92,7 @@ class SwarmFileCommands:
         context.println(context.client.post(f"/{self.name}s/create", body=body)["ID"])
 
     def inspect(self, context: Context, flags: Flags, names: list[str]) -> int:
-        """Print the details of the named secrets or configs."""
+        """Print secrets or configs as JSON or with --pretty as text; return 1 if any is missing."""
 
         def get(name: str) -> Any:
             return context.client.get(self.make_path(name))
@@ -134,12 +135,18 @@ class SwarmFileCommands:
         return Listing(f"*{self.name}.{self.name}Context", columns, fields)
 
     def update(self, context: Context, flags: Flags, args: list[str]) -> None:
-        """Give a secret or config new content from a file or stdin."""
+        """Give a secret or config new content from a file or stdin, and print its name.
+
+        --signal or --restart applies to the tasks that use it; both together raise Exit.
+        """
         data = base64.b64encode(_read_content(args[1])).decode()
         self._update_content(context, flags, args[0], "new", {"Data": data})
 
     def rollback(self, context: Context, flags: Flags, args: list[str]) -> None:
-        """Restore the previous content of a secret or config."""
+        """Restore the previous content of a secret or config, and print its name.
+
+        --signal or --restart applies to the tasks that use it; both together raise Exit.
+        """
         self._update_content(context, flags, args[0], "previous", {})
 
     def _update_content(

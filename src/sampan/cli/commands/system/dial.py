@@ -23,7 +23,7 @@ CHUNK_BYTES = 65536
 
 
 def _send_input(stream: SocketStream) -> None:
-    """Copy stdin to the stream, then close the stream's sending side."""
+    """Copy stdin to the stream, then close its sending side. An OSError ends the copy silently."""
     try:
         while data := os.read(0, CHUNK_BYTES):
             stream.sendall(data)

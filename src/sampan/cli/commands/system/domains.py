@@ -48,7 +48,7 @@ _COLUMNS: dict[str, Any] = {
 def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """List the served domains, then print the engine's notice, if any, to stderr.
 
-    Raises EngineTooOld if the engine does not support domains.
+    --quiet prints only the names. Raises EngineTooOld if the engine does not support domains.
     """
     context.client.require(features.DOMAINS, "domains")
     listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
@@ -76,7 +76,10 @@ def run_password(context: Context, _flags: Flags, users: list[str]) -> None:
 
 
 def _read_password() -> str:
-    """Read a password from stdin, or prompt twice on a terminal. Raises Exit on a mismatch."""
+    """Read a password from stdin without its final line break, or prompt twice on a terminal.
+
+    Raises Exit on a mismatch, or if the input is not text.
+    """
     if not sys.stdin.isatty():
         try:
             return decode_text(sys.stdin.buffer.read()).removesuffix("\n").removesuffix("\r")
@@ -91,7 +94,10 @@ def _read_password() -> str:
 
 
 def run_release(context: Context, _flags: Flags, paths: list[str]) -> None:
-    """Unblock a protected path whose container was removed."""
+    """Unblock a protected path whose container was removed, and print the path.
+
+    Raises EngineTooOld if the engine does not support that.
+    """
     context.client.require(features.DOMAIN_ROUTES, "domains release")
     context.client.delete("/sampan/domains/guarded", [("path", paths[0])])
     context.println(paths[0])

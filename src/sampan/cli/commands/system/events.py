@@ -32,10 +32,11 @@ _LEGACY_FIELD_DEFAULTS = {"status": "", "id": "", "from": ""}
 
 
 def parse_time_flag(text: str) -> str:
-    """Convert `--since` or `--until` to Unix time. Raises InvalidArgument.
+    """Convert `--since` or `--until` to Unix seconds, with a fraction for a timestamp.
 
-    Durations, which may use `d` for days, count back from now. A time without a zone is local.
-    Numbers and "" are returned unchanged, so "0" is the beginning of time.
+    Durations, which may use `d` for days, count back from now. A time without a zone is local, and
+    the forms that `why` prints work too. Numbers and "" are returned unchanged, so "0" is the
+    beginning of time. Raises InvalidArgument for anything else.
     """
     from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
     from sampan.lib.go.gotime import now_ns, parse_ns
@@ -57,7 +58,10 @@ def parse_time_flag(text: str) -> str:
 
 
 def _parse_human_time(text: str) -> str:
-    """Convert a duration in label syntax, or a time as `why` prints it, to Unix seconds."""
+    """Convert a duration in label syntax, or a time as `why` prints it, to Unix seconds.
+
+    Raises InvalidArgument, with a hint about the formats, for any other text.
+    """
     import time
 
     from sampan.wire.recorder.time_parsing import TIME_FORMATS_HINT, parse_past_time_s

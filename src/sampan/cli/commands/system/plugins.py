@@ -10,6 +10,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the engine's plugins that match --filter; --quiet prints only their IDs."""
     query = encode_filters(flags.get_filters())
     plugins = context.client.get("/plugins", query) or []
     columns: dict[str, Any] = {

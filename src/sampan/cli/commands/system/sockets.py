@@ -19,7 +19,10 @@ _COLUMNS: dict[str, Any] = {
 
 
 def run_create(context: Context, flags: Flags, names: list[str]) -> None:
-    """Create a restricted socket and print its path. Raises Exit without --for."""
+    """Create a restricted socket and print its path.
+
+    Raises Exit without --for, and EngineTooOld if the engine has no restricted sockets.
+    """
     if not flags.get_text("for"):
         raise Exit(1, "specify the access level: --for discover, watch or restart")
     context.client.require(RESTRICTED_SOCKETS, "socket create")
@@ -28,6 +31,7 @@ def run_create(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the restricted sockets; --quiet prints names. Raises EngineTooOld if unsupported."""
     context.client.require(RESTRICTED_SOCKETS, "socket ls")
     format_text = "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
     listing = Listing("*formatter.socketContext", _COLUMNS, tuple(_COLUMNS))
@@ -35,6 +39,10 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_rm(context: Context, _flags: Flags, names: list[str]) -> int:
+    """Remove restricted sockets, print each name or error, and return 1 if any removal fails.
+
+    Raises EngineTooOld if the engine has no restricted sockets.
+    """
     context.client.require(RESTRICTED_SOCKETS, "socket rm")
     return for_each(
         context, names, lambda name: context.client.delete(f"{_SOCKETS_PATH}/{quote(name)}")

@@ -17,6 +17,7 @@ LABEL_WIDTH = 18
 
 
 def _parse_version(version: str) -> tuple[int, ...]:
+    """Return the numeric parts of a dotted version; other parts are dropped."""
     return tuple(int(part) for part in version.split(".") if part.isdecimal())
 
 
@@ -120,7 +121,10 @@ def _format_server(server: dict[str, Any]) -> str:
 
 
 def run_version(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    """Print client and engine versions. If the engine request fails, print, then raise Exit."""
+    """Print the client's and the engine's versions as text, as JSON or with a template.
+
+    If the engine request fails, prints the client's part and then raises Exit.
+    """
     server: dict[str, Any] | None = None
     failure = ""
     try:

@@ -32,8 +32,8 @@ def _run_copy_operation(
 ) -> int:
     """Run a volume operation on the engine, and print the result's name and warnings.
 
-    Shows a progress bar on a terminal. Raises Exit if the operation fails or the stream is
-    truncated.
+    Shows a progress bar on a terminal, and returns 0. Raises Exit if the operation fails or the
+    stream is truncated.
     """
     response = context.client.post_raw(f"/volumes/{quote(volume)}/{operation}", query)
     result: dict[str, Any] = {}
@@ -79,7 +79,10 @@ def run_snapshot(context: Context, flags: Flags, args: list[str]) -> int:
 
 
 def run_rollback(context: Context, _flags: Flags, args: list[str]) -> int:
-    """Restore a volume's data from the named snapshot, or from its latest snapshot."""
+    """Restore a volume's data from the named snapshot, or from its latest snapshot.
+
+    Shows progress, prints the result's name and returns 0. Raises Exit on failure.
+    """
     return _run_copy_operation(
         context, args[0], "rollback", [("snapshot", name) for name in args[1:]]
     )
@@ -97,7 +100,11 @@ def run_clone(context: Context, flags: Flags, args: list[str]) -> int:
 
 
 def _warn_of_caddy_files(context: Context, volume: str) -> None:
-    """Warn about Caddy files that may restrict access to a volume's data but not to its clone."""
+    """Warn about Caddy files that may restrict access to a volume's data but not to its clone.
+
+    These are the `.caddy` files of each domain that is served by a container which mounts the
+    volume, or by another container of the same Compose project.
+    """
     containers = context.client.get("/containers/json", [("all", "1")])
     groups = {container["Names"][0][1:]: _get_project_or_id(container) for container in containers}
     volume_users = {
@@ -121,6 +128,7 @@ def _get_project_or_id(container: dict[str, Any]) -> str:
 
 
 def run_rename(context: Context, _flags: Flags, args: list[str]) -> None:
+    """Rename a volume, printing nothing."""
     context.client.post(f"/volumes/{quote(args[0])}/rename", [("to", args[1])])
 
 

@@ -19,6 +19,7 @@ def _format_links(item: dict[str, Any]) -> str:
 
 
 def _format_size(item: dict[str, Any]) -> str:
+    """Format the volume's size, or return "N/A" without usage data."""
     usage = item.get("UsageData")
     return format_human_size(usage["Size"]) if usage else "N/A"
 

@@ -27,6 +27,7 @@ def run_volume_create(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_volume_rm(context: Context, flags: Flags, names: list[str]) -> int:
+    """Remove volumes and print each name or error; return 1 if any removal fails."""
     query = [("force", "1")] if flags.get_bool("force") else []
     return for_each(
         context, names, lambda name: context.client.delete(f"/volumes/{quote(name)}", query)
@@ -34,7 +35,7 @@ def run_volume_rm(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def run_volume_send(context: Context, _flags: Flags, names: list[str]) -> None:
-    """Copy a volume to another node of the swarm."""
+    """Copy a volume to another node of the swarm, and print a confirmation."""
     volume, node = names
     response = context.client.post(f"/volumes/{quote(volume)}/send", [("node", node)])
     context.out(f"{volume} copied to {response['Node']}\n")

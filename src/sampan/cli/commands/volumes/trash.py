@@ -58,6 +58,7 @@ def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    """List the objects in the trash; --quiet prints short IDs. Raises Exit if there is no trash."""
     columns: dict[str, Any] = {
         "ID": ("ID", lambda item: item["Id"][:12]),
         "Type": ("TYPE", lambda item: item["Type"]),

@@ -281,6 +281,7 @@ def _list_repeated_flags(build: BuildSection) -> list[str]:
 
 
 def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
+    """Return a `--secret` flag for each build secret, from its file or else its variable."""
     args = []
     for reference in build.secrets:
         secret = project.secrets[reference.source]

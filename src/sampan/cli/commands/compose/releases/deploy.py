@@ -67,9 +67,9 @@ class Deployment:
     ) -> tuple[PlanExecutor, ProjectPlan]:
         """Fetch images, await any other change, plan and apply; return the executor and plan.
 
-        Prints the plan's warnings. If the client executes the plan, it runs only the actions that
-        `select` returns. An outdated plan is computed again; PlanOutdated is raised after
-        MAX_PLAN_ATTEMPTS attempts.
+        Prints the plan's warnings, and records the change if the engine stores changes. If the
+        client executes the plan, it runs only the actions that `select` returns. An outdated plan
+        is computed again; PlanOutdated is raised after MAX_PLAN_ATTEMPTS attempts.
         """
         context = self._context
         convergence = make_convergence(context, self._project, display, self._options, self._flags)
@@ -146,7 +146,11 @@ class Deployment:
     def _apply_from_client(
         self, apply: PlanExecutor, plan: ProjectPlan, display: StepDisplay
     ) -> None:
-        """Execute the plan from the client, update jobs, and wait for or check the containers."""
+        """Execute the plan from the client, update the jobs, and wait for the containers.
+
+        --wait waits until all services are running or healthy. Otherwise a detached `up` waits only
+        for the newly started containers of rolling-update services.
+        """
         options = self._options
         apply.run(plan)
         if self._jobs:

@@ -29,7 +29,8 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
     """Roll back the project or the named services. --with-data also restores their data.
 
     A running deploy of these services is cancelled first. Prints a summary, and warns about missing
-    files and lost access restrictions. A dry run prints the steps and returns 2.
+    files and lost access restrictions. A dry run prints the steps and returns 2. If the rollback is
+    already running, or finished after its client disconnected, no new one is started.
     """
     if flags.is_set("to"):
         context.api.client.require(PROJECT_CHANGES, "rollback --to")
