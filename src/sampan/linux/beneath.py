@@ -68,7 +68,11 @@ def resolve_beneath(root: Path, path: str) -> Path:
 
 
 def follow_links(path: str, read_link: Callable[[list[str]], str | None]) -> list[str]:
-    """Resolve `path` with `read_link`, and return its components. Raises OSError (ELOOP)."""
+    """Resolve `path` as if chrooted, and return its components.
+
+    `read_link` returns a symlink's target, or None for other paths. Raises OSError: ELOOP after 40
+    symlinks, ENOENT for a NUL.
+    """
     _check_no_nul(path)
     resolved: list[str] = []
     pending = path.split("/")[::-1]

@@ -37,7 +37,10 @@ class HierarchyMounts:
         self._last_memberships = ""
 
     def mount_missing(self) -> None:
-        """Mount each active hierarchy whose mount point is empty. Usually this costs one read."""
+        """Mount each active hierarchy whose mount point is empty; failures are only logged.
+
+        Once all are mounted, a call only reads the memberships file until that file changes.
+        """
         with open(self._memberships_file) as source:  # noqa: PTH123 - three times faster than Path
             memberships = source.read()
         if memberships == self._last_memberships:

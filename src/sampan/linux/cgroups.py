@@ -140,6 +140,7 @@ class CgroupLayout(Struct, frozen=True):
         return CgroupLayout(self.version, {}, None)
 
     def has_controller(self, controller: str) -> bool:
+        """Return whether the controller is enabled at the v2 root, or has a v1 hierarchy."""
         if self.version is CgroupVersion.V2 and self.unified is not None:
             return controller in (self.unified / "cgroup.controllers").read_text().split()
         return controller in self.controllers
@@ -184,7 +185,10 @@ class CgroupLayout(Struct, frozen=True):
                 Path(subgroup).rmdir()
 
     def kill_and_remove(self, group: str) -> None:
-        """Kill the group's processes and remove it. Blocks; raises OSError if it stays busy."""
+        """Kill the group's processes and remove it.
+
+        Blocks for up to `_KILL_TIMEOUT_S`. Raises OSError if the group remains busy.
+        """
         deadline = time.monotonic() + _KILL_TIMEOUT_S
         while (pids := self.list_pids(group)) and time.monotonic() < deadline:
             for pid in filter(None, pids):  # 0 is a process of another pid namespace

@@ -254,7 +254,10 @@ def _mount_overlay_fsconfig(mount: KernelMount, parsed: ParsedOptions, target: P
 
 
 def _mount_overlay_relative(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
-    """Mount an overlay by relative paths, for kernels without `lowerdir+`."""
+    """Mount an overlay by relative paths, for kernels without `lowerdir+`.
+
+    Runs in a thread with its own working directory, and raises that thread's OSError.
+    """
     directory = os.path.commonpath(mount.lowers)
     data = _format_overlay_data(
         (os.path.relpath(lower, directory) for lower in mount.lowers), parsed.data

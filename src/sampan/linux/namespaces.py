@@ -30,7 +30,7 @@ def open_netns(path: Path) -> int:
 
 
 def is_netns(path: Path) -> bool:
-    """Return whether `path` is a namespace's mount and not just the file below it."""
+    """Return whether `path` is a mounted namespace; False if it is missing or a plain file."""
     try:
         return os.stat(path).st_dev == os.stat(CURRENT_NETNS).st_dev  # noqa: PTH116 - nsfs is one device
     except FileNotFoundError:
@@ -73,6 +73,7 @@ def enter_new_netns() -> Iterator[None]:
 
 @contextmanager
 def enter_netns_at(path: Path) -> Iterator[None]:
+    """Run the block with the calling thread in the network namespace mounted at `path`."""
     netns = open_netns(path)
     try:
         with enter_netns(netns):

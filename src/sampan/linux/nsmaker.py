@@ -17,7 +17,10 @@ _NEWNET = 0x40000000
 
 
 def serve(channel_fd: int, userns: int | None) -> None:
-    """Enter `userns` or a new user namespace, and send a new network namespace per request."""
+    """Enter `userns` or a new user namespace, and send a new network namespace per request.
+
+    First sends "ready", or an errno and returns. A failed request gets an errno; EOF ends the loop.
+    """
     import ctypes
     import socket
 

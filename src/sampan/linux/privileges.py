@@ -46,6 +46,7 @@ class Privileges(Struct, frozen=True):
     """The engine's privileges; `ids` maps its user namespace, and is None in the host's."""
 
     ids: IdMap | None = None
+    # Those of "net", "pid" and "ipc" that belong to an outer user namespace.
     foreign: frozenset[str] = frozenset()
     has_cgroups: bool = True
 
@@ -85,7 +86,10 @@ FULL_PRIVILEGES = Privileges()
 
 @cache
 def read_privileges() -> Privileges:
-    """Detect this process's privileges; the result is cached."""
+    """Detect this process's privileges; the result is cached.
+
+    Returns `FULL_PRIVILEGES` if all ids are mapped or the kernel has no user namespaces.
+    """
     try:
         uids, gids = (parse_ranges(Path(f"/proc/self/{k}_map").read_text()) for k in ("uid", "gid"))
     except FileNotFoundError:  # a kernel without user namespaces
@@ -103,7 +107,8 @@ def check_nesting(directory: Path) -> None:
     """Raise Unsupported if this engine, which is root in a user namespace, can't run containers.
 
     Temporarily mounts procfs below `directory`, since each container needs it. The kernel refuses
-    that if every existing procfs mount is partly covered, as in LXC without nesting.
+    that if every existing procfs mount is partly covered, as in LXC without nesting. Also raises if
+    the network, PID or IPC namespace is foreign.
     """
     if read_privileges().foreign:
         raise Unsupported(

@@ -63,7 +63,7 @@ def format_cgroups_path(group: str) -> str:
 
 
 def parse_cgroups_path(runtime_path: str) -> str:
-    """Return the cgroup path that OCI's `linux.cgroupsPath` means."""
+    """Convert `SLICE:docker:NAME` to its scope's cgroup path; return other values unchanged."""
     slice_name, _, rest = runtime_path.partition(f":{_PREFIX}:")
     return make_scope_path(slice_name, rest) if rest else runtime_path
 

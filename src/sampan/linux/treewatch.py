@@ -82,13 +82,18 @@ class TreeWatch:
         return added
 
     def _watch(self, directory: Path) -> None:
+        """Add an inotify watch for one directory and record it. Raises OSError."""
         watch_id = _libc.inotify_add_watch(self._fd, os.fsencode(directory), _MASK)
         if watch_id < 0:
             raise make_error(str(directory))
         self._directories[watch_id] = directory
 
     def read(self, timeout_s: float | None) -> set[Path]:
-        """Wait up to `timeout_s` for a change; return the paths changed since the last call."""
+        """Wait up to `timeout_s` for a change; return the paths changed since the last call.
+
+        Returns an empty set on a timeout, and the roots after a queue overflow. Starts watching new
+        directories.
+        """
         ready, _, _ = select.select([self._fd], [], [], timeout_s)
         changed: set[Path] = set()
         if not ready:

@@ -246,7 +246,7 @@ class SandboxController:
         return endpoint
 
     def _sync_gwbridge_endpoint(self, container_id: str, netns: Sandbox) -> None:
-        """Connect the sandbox to docker_gwbridge or disconnect it, as its overlay networks need."""
+        """Join docker_gwbridge if an overlay needs a gateway; leave it if no overlay needs one."""
         attached = list(netns.endpoints.values())
         gw_endpoint = self._gwbridge.find(attached)
         is_needed = self._gwbridge.is_needed(attached)
@@ -265,7 +265,10 @@ class SandboxController:
     def _register_endpoint(
         self, container_id: str, netns: Sandbox, endpoint: SandboxEndpoint
     ) -> None:
-        """Record an attached endpoint, register its names, and give ports a target if needed."""
+        """Record an attached endpoint, register its DNS names and refresh the sandbox's DNS view.
+
+        Published ports keep their target address, and get one for each IP version that has none.
+        """
         netns.endpoints[endpoint.network_id] = endpoint
         if endpoint.dns_names:
             self._names.add(endpoint)
@@ -276,7 +279,7 @@ class SandboxController:
         self._publisher.redirect(container_id, target)
 
     def record_pending_leave(self, container_id: str, network_id: str) -> None:
-        """Record on disk that the endpoint is being removed, so that the next daemon can finish."""
+        """Record on disk that the endpoint, if any, is being removed; the next daemon finishes."""
         netns = self._sandboxes.get(container_id)
         if netns is not None and network_id in netns.endpoints:
             self._pending.record(container_id, netns.endpoints[network_id])
@@ -307,7 +310,7 @@ class SandboxController:
     def _remove_endpoint(
         self, container_id: str, netns: Sandbox, endpoint: SandboxEndpoint
     ) -> None:
-        """Remove an endpoint from its sandbox; move its ports and routes to the others."""
+        """Delete an endpoint's interface, addresses and names; move its ports and routes."""
         before = endpoints.list_default_routes(netns.endpoints.values())
         self._unregister_endpoint(netns, endpoint)
         current = set(self._publisher.get_target(container_id)) - {""}
@@ -317,7 +320,7 @@ class SandboxController:
         self._attachments.repair_routes(netns.path, before, netns.endpoints.values())
 
     def _choose_ports_target(self, netns: Sandbox) -> PortTarget:
-        """Return the container's addresses on the bridges that have its default routes."""
+        """Return the container's bridge addresses that have its default routes; "" without one."""
         gateways = endpoints.choose_gateways(netns.endpoints.values())
         v4, v6 = (
             gateway if gateway and gateway.host_interface else None
@@ -339,7 +342,11 @@ class SandboxController:
         netns.view = DnsView(networks, links, has_egress, self._list_host_names(netns))
 
     def _list_host_names(self, netns: Sandbox) -> dict[str, tuple[str, ...]]:
-        """Return the DNS names of the host, with its addresses on the container's first bridge."""
+        """Return the host's DNS names, each with its addresses on the container's first bridge.
+
+        The result of `find_host_address`, if any, replaces the gateways unless the network is
+        internal. Returns {} without a bridge network.
+        """
         for endpoint in netns.endpoints.values():
             network = self._table.get(endpoint.network_id)
             if network.driver == BRIDGE:
@@ -349,7 +356,7 @@ class SandboxController:
         return {}
 
     def rename(self, container_id: str, name: str) -> None:
-        """Change the container's name in all its endpoints and in name resolution."""
+        """Rename the container in DNS and in its endpoints, if any, except docker_gwbridge's."""
         netns = self._sandboxes.get(container_id)
         if netns is None:
             return
@@ -388,7 +395,8 @@ class SandboxController:
         """Move published ports from `source` to `successor`, and return the successor's ports.
 
         Also replaces the endpoints of both containers with those in `changed` (by endpoint id),
-        which updates their names and virtual addresses.
+        which updates their names and virtual addresses. Returns () and moves no ports if the
+        successor has no bridge with egress.
         """
         netns = self._sandboxes[successor]
         ports = tuple[PublishedPort, ...]()

@@ -145,7 +145,10 @@ def find_gateway_endpoint(endpoints: Iterable[SandboxEndpoint]) -> SandboxEndpoi
 
 
 def choose_gateways(endpoints: Iterable[SandboxEndpoint]) -> dict[int, SandboxEndpoint]:
-    """Return the endpoint that has the default route, by IP version."""
+    """Return the endpoint that has the default route, by IP version.
+
+    Versions for which no endpoint has a gateway are omitted.
+    """
     ranked = _rank_gateways(endpoints)
     return {
         version: next(endpoint for endpoint in ranked if _get_gateway(endpoint, version))

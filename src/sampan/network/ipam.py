@@ -178,7 +178,10 @@ def _find_first_gap(pool_subnet: Net, length: int, used: Sequence[tuple[int, int
 
 
 def find_first_address(subnet: Net, ip_range: Net | None) -> Address:
-    """Return the first usable address of the range or subnet, which is the default gateway."""
+    """Return the first usable address of the range or subnet, which is the default gateway.
+
+    Raises PoolExhausted if there is none.
+    """
     return SubnetAllocator(subnet, ip_range=ip_range).allocate()
 
 

@@ -97,7 +97,7 @@ class NetworkSettings(Struct, frozen=True):
     veth_prefix: str = "veth"
     overlay_prefix: str = "ov"  # name prefix of overlay bridges and tunnels
     topology_path: Path | None = None  # stores the last swarm topology; None: not stored
-    ip_forward: bool = True  # switch forwarding on if it is off
+    ip_forward: bool = True  # enable IP forwarding if it is disabled
     ip_forward_no_drop: bool = False  # don't set the forward policy to drop
     icc: bool = True
     masquerade: bool = True
@@ -106,7 +106,7 @@ class NetworkSettings(Struct, frozen=True):
     rules: bool = True  # False: write no firewall rules, for either IP version
     rules6: bool = True  # write IPv6 firewall rules
     gated: bool = False  # the host's input rules decide on connections to published ports
-    relay: bool = True  # proxy published ports where no rules are written
+    relay: bool = True  # userland proxy for ports where no rules are written
     names: DnsDefaults = DnsDefaults()
     own_netns: Path | None = None  # the namespace of a rootless engine's bridges
     # Written into each new sandbox, where that's allowed. In LXC, AppArmor blocks OCI runtimes from
@@ -270,7 +270,7 @@ class EndpointRequest(Struct, frozen=True):
     links: tuple[tuple[str, str], ...] = ()  # (container name, alias), for this container only
     hostname: str = ""  # one more name, if it isn't the container's or its short id
     link_local: tuple[str, ...] = ()  # further addresses of the interface
-    with_ipv6: bool = True  # False: the container has it switched off
+    with_ipv6: bool = True  # False: the container has IPv6 disabled
     may_share_mac: bool = False  # Sampan's first release allowed duplicate MACs
 
 
@@ -299,7 +299,7 @@ class SandboxEndpoint(Struct, frozen=True):
     outside: bool = False  # connected to an external network, but no gateway is known
     virtual: str = ""  # the address that its names resolve to, if it's not its own: see `permanent`
     virtual6: str = ""
-    former: str = ""  # its predecessor's real address, which is also routed to it
+    former: str = ""  # the previous container's real address, which is also routed here
     former6: str = ""
 
 

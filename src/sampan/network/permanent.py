@@ -4,7 +4,8 @@ Programs look a name up once and keep the address. So an endpoint that took over
 predecessor's address as `virtual`: names resolve to it, and the rules that serve a swarm's services
 (overlay/vips.py) route it to the real one in every sandbox of the network. When the container
 exits, the address is released last under its name, so that its next run gets it as the real one.
-Proxies that read labels use real addresses, so the direct predecessor's is kept too, as `former`.
+Proxies that read labels use real addresses, so the previous container's real address is kept too,
+in the field `former`.
 
 Owned by the networking thread. Everything is derived from the endpoints. A marker file exists for
 each network whose sandboxes may have rules, so that the next daemon can correct them.
@@ -88,9 +89,9 @@ class PermanentAddresses:
             (self._marker_dir / network_id).unlink(missing_ok=True)
 
     def _reserve(self, network_id: str, endpoints: Mapping[str, SandboxEndpoint]) -> dict[str, str]:
-        """Reserve the endpoints' virtual and former addresses; return their containers by address.
+        """Reserve the endpoints' `virtual` and `former` addresses; return their owners by address.
 
-        Releases earlier reservations that are no longer virtual, former or real addresses.
+        Releases earlier reservations that are no longer `virtual`, `former` or real addresses.
         """
         reserved = {
             address: endpoint.container_name

@@ -179,7 +179,8 @@ def plan_network(
 def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], used: Sequence[Net]) -> Pool:
     """Return the pool with its subnet in canonical form.
 
-    An unspecified subnet such as 0.0.0.0/24 or ::/64 becomes a free subnet of that size.
+    An unspecified subnet such as 0.0.0.0/24 or ::/64 becomes a free subnet of that size; raises
+    NotFound if there is none.
     """
     subnet = ip_network(pool.subnet)
     if subnet.network_address.is_unspecified and subnet.version == 4:

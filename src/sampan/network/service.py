@@ -62,8 +62,8 @@ Result = TypeVar("Result")
 class NewSandbox(Struct, frozen=True):
     """The options for a new network namespace; `dns` are the container's own servers.
 
-    With `sees_rules`, programs in it can see Docker's DNS rules. `make` creates the namespace if a
-    user namespace other than the host's must own it.
+    With `iptables_visible`, iptables-save in it shows Docker's DNS rules. `factory` creates the
+    namespace if a user namespace other than the host's must own it.
     """
 
     dns: Sequence[str] = ()
@@ -298,7 +298,8 @@ class NodeNetworking:
         """Connect a container to a network, first creating its `sandbox` if one is given.
 
         Requests an overlay address from the swarm and starts the container's DNS server, if needed.
-        For a running container, call `clear_pending` or `leave` afterwards.
+        Returns the endpoint; a failure disconnects again. For a running container, call
+        `clear_pending` or `leave` afterwards.
         """
         if sandbox is not None:
             await self._reset_resolver(container_id, sandbox)
@@ -306,9 +307,7 @@ class NodeNetworking:
         dns_settings = self._resolvers.find_pending_settings(container_id)
 
         def join() -> tuple[SandboxEndpoint, DnsSockets | None]:
-            """Do all work of the networking thread in one call, since each thread switch takes
-            time.
-            """
+            """Do all work in one call, since each switch to the networking thread takes time."""
             if sandbox is not None:
                 self._controller.create_sandbox(container_id, sandbox.make)
             endpoint = self._controller.join(
@@ -398,7 +397,10 @@ class NodeNetworking:
     async def publish(
         self, container_id: str, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
-        """Publish all of the ports or none, and start the relays that they need."""
+        """Publish all of the ports or none, start their relays, and return the new ports.
+
+        If a relay fails to start, all of the container's ports are withdrawn.
+        """
         ports = await self._call(self._controller.publish, container_id, requests)
         try:
             await self._relays.ensure(container_id, ports)

@@ -11,14 +11,14 @@ def count_slots(divisor: int) -> int:
 
 
 class SocketSlots:
-    """A shared budget of sockets. A user gets a slot only if it holds fewer than are free."""
+    """A shared budget of sockets. A holder gets a slot only if it has fewer than are free."""
 
     def __init__(self, count: int) -> None:
         self._free = count
         self._waiting: list[Callable[[], None]] = []
 
     def try_acquire(self, in_use: int = 0) -> bool:
-        """Acquire a slot for a user that already has `in_use`; return False at its limit."""
+        """Acquire a slot; return False unless more slots are free than the caller's `in_use`."""
         if self._free <= in_use:
             return False
         self._free -= 1

@@ -87,7 +87,11 @@ class ContainerTask:
     # -- for TaskService
 
     async def await_ready(self) -> None:
-        """Wait until the monitor listens. Raises Internal with its traceback if it failed."""
+        """Wait until the monitor listens.
+
+        Raises Internal, with the end of its traceback, if it exits or isn't ready within
+        `READY_TIMEOUT_S`.
+        """
         try:
             async with asyncio.timeout(READY_TIMEOUT_S):
                 await asyncio.shield(self._ready)
@@ -97,7 +101,10 @@ class ContainerTask:
             raise Internal(f"the monitor of {self.id} failed: {detail}") from error
 
     def adopt_process(self, state: dict[str, Any]) -> None:
-        """Record the container's PID and start time from the monitor's `state`; open a pidfd."""
+        """Record the container's PID and start time from the monitor's `state`.
+
+        Opens a pidfd unless the process has already exited.
+        """
         self.pid = state["pid"]
         self.started_ns = state["started_ns"]
         with contextlib.suppress(ProcessLookupError):
@@ -106,14 +113,20 @@ class ContainerTask:
     def adopt_unresponsive(
         self, state: dict[str, Any], pending_state: Awaitable[dict[str, Any]]
     ) -> None:
-        """Adopt a container whose monitor is unresponsive; await its state in the background."""
+        """Adopt a container whose monitor is unresponsive, and log a warning.
+
+        Awaits `pending_state` in the background, to record an exit that happened in the meantime.
+        """
         log.warning(fields("monitor silent", id=self.id, pid=state["pid"]))
         self.control.mark_unresponsive()
         self.adopt_process(state)
         self._resync_task = asyncio.get_running_loop().create_task(self._resync(pending_state))
 
     async def _resync(self, pending_state: Awaitable[dict[str, Any]]) -> None:
-        """Wait for the monitor's state, and record an exit that happened in the meantime."""
+        """Wait for the monitor's state, and record an exit that happened in the meantime.
+
+        Logs that the monitor responds again. Does nothing if the monitor is gone.
+        """
         with contextlib.suppress(MonitorGone):  # `_on_lost` handles it
             state = await pending_state
             log.info(fields("monitor answers again", id=self.id, state=state["state"]))
@@ -121,7 +134,10 @@ class ContainerTask:
                 self._record_exit(state["exit"])
 
     async def await_gone(self) -> None:
-        """Wait up to `CLEANUP_TIMEOUT_S` for the monitor to remove the exited task's state."""
+        """Wait up to `CLEANUP_TIMEOUT_S` for the monitor to remove the exited task's state.
+
+        A timeout is not an error.
+        """
         await asyncio.wait([self._gone], timeout=CLEANUP_TIMEOUT_S)
 
     # -- lifecycle
@@ -129,8 +145,9 @@ class ContainerTask:
     async def launch(self) -> int:
         """Start the container's process and return its PID.
 
-        Raises LaunchFailed, MonitorGone, and Unavailable on a timeout. If the caller is cancelled,
-        the monitor continues the launch; `terminate` cleans it up.
+        Raises LaunchFailed, MonitorGone, and Unavailable on a timeout; the last two mark the
+        monitor as stuck. If the caller is cancelled, the monitor continues the launch; `terminate`
+        cleans it up.
         """
         self._launching = True
         try:
@@ -236,7 +253,10 @@ class ContainerTask:
         await self._workers.run(shutil.rmtree, self.spec.state_dir, ignore_errors=True)
 
     async def detach(self) -> None:
-        """Disconnect from the monitor, which keeps running unless nothing was launched."""
+        """Disconnect from the monitor, which keeps running unless nothing was launched.
+
+        Cancels background tasks, but waits for a recovery in progress, and closes the pidfd.
+        """
         self.control.close()
         for task in filter(None, (self._resync_task, self._kill_monitor_task)):
             task.cancel()
@@ -400,7 +420,10 @@ class ContainerTask:
         return True
 
     async def _kill_unresponsive_monitor(self) -> None:
-        """Wait for a killed container to exit; kill its monitor if that doesn't report it."""
+        """Wait for a killed container to exit, and kill its monitor if no exit is reported.
+
+        The monitor gets `EXIT_REPORT_TIMEOUT_S`; after that, `_kill_orphan` records the exit.
+        """
         assert self._pidfd is not None
         await self._pidfd.wait()
         await asyncio.wait([self._exit], timeout=EXIT_REPORT_TIMEOUT_S)
@@ -429,7 +452,7 @@ class ContainerTask:
         _set_result_once(self._gone, None)
 
     async def _delete_state(self) -> None:
-        """Delete the container in the OCI runtime; if that hangs, leave it to `delete`."""
+        """Delete the container in the OCI runtime; on a hang, log it and let `delete` retry."""
         try:
             await self.program.delete(self.id)
         except subprocess.TimeoutExpired:

@@ -81,7 +81,10 @@ class TaskService:
         return self._zygote.pid
 
     async def start(self) -> None:
-        """Create the monitors' cgroups, start the zygote, and resume pending log delivery."""
+        """Create the monitors' cgroups, start the zygote, and resume pending log delivery.
+
+        Also creates the OCI runtime's state directory. A cgroup that can't be created is ignored.
+        """
         (self._root / "oci").mkdir(parents=True, exist_ok=True)
         for directory in self._monitor_cgroup_dirs:
             with suppress(OSError):  # if not permitted, monitors remain in our cgroup
@@ -238,7 +241,7 @@ class TaskService:
     async def _kill_orphan(self, spec: ContainerTaskSpec) -> ExitStatus | None:
         """Kill a container whose monitor died without an exit record; record status 137.
 
-        Returns None if the container was never started.
+        Also deletes the runtime state. Returns None if the container was never started.
         """
         if not (spec.state_dir / runningfile.RUNNING_FILE_NAME).exists():
             return None

@@ -74,7 +74,10 @@ def has_same_subject(root: bytes, cross: bytes) -> bool:
 
 
 def _self_sign(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime | None) -> KeyPair:
-    """Create a self-signed root CA certificate, and return it with the key, both as PEM."""
+    """Create a self-signed root CA certificate, and return it with the key, both as PEM.
+
+    It is valid for `ROOT_LIFETIME` from `CLOCK_SKEW` before `now`, and allows one intermediate CA.
+    """
     not_before = (now or datetime.now(UTC)) - CLOCK_SKEW
     certificate = (
         x509.CertificateBuilder()
@@ -218,7 +221,10 @@ def read_identity(certificate: bytes) -> NodeSubject:
 
 
 def is_issued_for(certificate: bytes, csr: bytes, identity: NodeSubject, root: bytes) -> bool:
-    """Return whether the certificate has the requested key and identity and is signed by `root`."""
+    """Return whether the certificate has the requested key and identity and is signed by `root`.
+
+    Malformed input returns False.
+    """
     try:
         parsed = x509.load_pem_x509_certificate(certificate)
         return (
@@ -249,7 +255,7 @@ def make_root_csr(root: KeyPair) -> tuple[bytes, str, bytes]:
 
 
 def is_ca_with_same_key(certificate: bytes, other: bytes) -> bool:
-    """Return whether the certificate may sign others and has the key of `other`."""
+    """Return whether the certificate is a CA's and has the key of `other`; False if malformed."""
     try:
         parsed = x509.load_pem_x509_certificate(certificate)
         constraints = parsed.extensions.get_extension_for_class(x509.BasicConstraints)

@@ -47,7 +47,7 @@ class ImageHolder(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ImageSourceList(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The nodes to fetch from; none means the registry. `soon`: they are still fetching it."""
+    """The nodes to fetch from; none means the registry. With `soon`, they are still pulling it."""
 
     nodes: tuple[ImageHolder, ...] = ()
     soon: bool = False
@@ -105,7 +105,7 @@ def _list_holders(tables: Tables, task: Task) -> Iterator[tuple[Task, ImageHolde
 
 
 def _has_image(task: Task) -> bool:
-    """Return whether the task has progressed far enough that its node must have its image."""
+    """Return whether the task is ready, starting or running, or has had a container."""
     state = task.status.state
     return TaskState.READY <= state <= TaskState.RUNNING or task.status.container is not None
 

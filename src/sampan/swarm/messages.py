@@ -3,9 +3,9 @@
     agent                                  manager
       | -- Hello ----------------------------> |   opens a session
       | <- Welcome, NodeUpdate, Assigned ...   |   the complete set first
-      | <- Assigned (changes), LogsWanted ...  |   for as long as the session lasts
-      | <- Barrier; passed ------------------> |   confirms that all earlier messages were applied
-      | -- beat, reports, log lines ---------> |   calls of their own, under the session's id
+      | <- Assigned (diffs), SubscribeLogs ... |   for as long as the session lasts
+      | <- Barrier; acknowledgement ---------> |   confirms that all earlier messages were applied
+      | -- heartbeats, reports, log lines ---> |   separate calls, with the session's id
 
 A session is one ordered stream of messages to the agent. The networks, secrets and configs of an
 `Assigned` are applied before its tasks. Messages are JSON objects tagged by `kind`. An agent that
@@ -96,6 +96,7 @@ class LogsWanted(DownMessage, frozen=True, kw_only=True, tag="logswanted"):
 
 
 class LogsUnwanted(DownMessage, frozen=True, kw_only=True, tag="logsunwanted"):
+    """Cancels a log subscription."""
     subscription: str
 
 

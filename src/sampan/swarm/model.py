@@ -171,7 +171,7 @@ class Node(Object, frozen=True, kw_only=True, omit_defaults=True):
     data_path_addr: str = ""  # VXLAN tunnel endpoint
     attachments: tuple[TaskAttachment, ...] = ()  # its gateway in overlays that need one (ingress)
     exchange_addr: str = ""  # host:port where a worker serves volumes and images to other nodes
-    offers: tuple[tuple[str, str], ...] = ()  # volumes that it has begun to send, and to which node
+    offers: tuple[tuple[str, str], ...] = ()  # outgoing transfers: (volume, target node)
 
     @property
     def unique_name(self) -> str | None:
@@ -193,8 +193,9 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class UpdateStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The progress of an update. `state` is updating, paused, completed, rollback_started,
-    rollback_paused or rollback_completed.
+    """The progress of an update.
+
+    `state` is updating, paused, completed, rollback_started, rollback_paused or rollback_completed.
     """
 
     state: str
@@ -278,8 +279,9 @@ class ContainerStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class TaskStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A task's observed state. `ports` are its host-mode ports; `cpu` (percent) and `requests`
-    (connections a second) are measured for metered tasks.
+    """A task's observed state; `ports` are its host-mode ports.
+
+    `cpu` (percent) and `requests` (connections per second) are measured for metered tasks.
     """
 
     state: TaskState = TaskState.NEW
@@ -357,7 +359,7 @@ class Network(Object, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Edition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An earlier content of a secret or config; `data` is base64."""
+    """An earlier revision of a secret's or config's content; `data` is base64."""
 
     number: int
     data: str
@@ -367,8 +369,8 @@ class Edition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class File(Object, frozen=True, kw_only=True, omit_defaults=True):
     """The base of secrets and configs.
 
-    `spec.Data` is edition number `edition`, current since `since_ns`. `earlier` has the previous
-    editions, newest first. Tasks get `signal` after a content update.
+    `spec.Data` is the content revision numbered `edition`, current since `since_ns`. `earlier` has
+    the previous revisions, newest first. Tasks get `signal` after a content update.
     """
 
     edition: int = 1
@@ -398,8 +400,10 @@ class Config(File, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class VolumeCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A whole copy of a volume, identified by `mark`. `task_id` is the task that it was made for,
-    or "" for a copy by `volume send`, which is kept.
+    """A complete copy of a volume; `mark` is the copy's id, and `taken_ns` its time.
+
+    `task_id` is the task that it was made for, or "" for a copy by `volume send`, which is
+    retained.
     """
 
     mark: str
@@ -410,9 +414,9 @@ class VolumeCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Volume(Object, frozen=True, kw_only=True, omit_defaults=True):
     """The location of a volume that moves with its task.
 
-    `node_id` has the newest content, received as copy `mark` ("" if created there). `task_id`
-    claimed the volume last. `copies` is keyed by node id. `given_up` lists nodes whose content
-    `move=force` abandoned.
+    `node_id` has the newest content, received as the copy with the id `mark` ("" if created there).
+    `task_id` claimed the volume last. `copies` is keyed by node id. `given_up` lists nodes whose
+    content `move=force` abandoned.
     """
 
     KIND = "volume"

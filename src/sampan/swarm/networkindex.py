@@ -74,7 +74,10 @@ class NetworkIndex:
 
 
 def is_relevant(event: StoreEvent) -> bool:
-    """Return whether the event may change a network's state."""
+    """Return whether the event may change a network's state.
+
+    Creations and removals always may; an update only if a part that states depend on changed.
+    """
     old = event.old
     if event.action != StoreAction.UPDATED or old is None:
         return True

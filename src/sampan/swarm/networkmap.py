@@ -270,6 +270,7 @@ def is_encrypted(network: Network) -> bool:
 
 
 def _list_aliases(service: Service, network: Network) -> Iterator[str]:
+    """Yield the aliases of the service's attachments that name the network by id or name."""
     for attachment in list_networks(service.spec):
         if attachment.Target in {network.id, network.name}:
             yield from attachment.Aliases or ()
@@ -309,6 +310,7 @@ def find_address(
 
 
 def _find_aliases(attachments: tuple[TaskAttachment, ...], network_id: str) -> tuple[str, ...]:
+    """Return the aliases of the first attachment to this network, or ()."""
     return next(
         (attachment.aliases for attachment in attachments if attachment.network_id == network_id),
         (),

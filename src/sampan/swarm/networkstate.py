@@ -22,6 +22,7 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     published: int
     target: int
     backends: tuple[str, ...] = ()
+    # Tasks see the clients' IP addresses.
     keeps_source: bool = False
     proxy_protocol: int = 0
 

@@ -45,7 +45,11 @@ _UDP = bytes([socket.IPPROTO_UDP])
 def delete_udp_flows_to_ports(
     ports: Collection[int], family: socket.AddressFamily = socket.AF_INET
 ) -> None:
-    """Drop the UDP flows of a family whose clients sent to one of `ports`."""
+    """Delete the family's UDP flows whose original destination port is one of `ports`.
+
+    Deletes by filter for up to 16 ports, otherwise or on older kernels from a dump. Does nothing
+    without ports or conntrack. Raises NetlinkError.
+    """
     if ports:
         packed_ports = {struct.pack(">H", port) for port in ports}
         with Netlink(_NETLINK_NETFILTER) as channel:
@@ -64,7 +68,11 @@ def delete_udp_flows_to_ports(
 
 
 def delete_udp_flows_to_address(address: str) -> None:
-    """Drop the UDP flows whose clients sent to this address."""
+    """Delete the UDP flows whose original destination is `address`.
+
+    Raises NetlinkError. IPv4 flows are deleted by filter where the kernel can, all others
+    individually from a dump.
+    """
     packed = ip_address(address).packed
     if len(packed) == 16:  # kernels invert the IPv6 address filter
         with Netlink(_NETLINK_NETFILTER) as channel:

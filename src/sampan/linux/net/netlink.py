@@ -121,7 +121,7 @@ class Netlink:
         return self._find(rtmessages.get_link(name))
 
     def find_link_by_index(self, index: int) -> rtmessages.NetlinkLink | None:
-        """Return the link with this index; None if there is none."""
+        """Return the link with this index; None if it is missing or `index` is 0."""
         return self._find(rtmessages.get_link(index=index)) if index else None
 
     def _find(self, request: Request) -> rtmessages.NetlinkLink | None:
@@ -163,7 +163,10 @@ class Netlink:
     def list_addresses(
         self, index: int | None = None, *, version: int = 0
     ) -> list[tuple[int, rtroutes.Interface]]:
-        """Return (interface index, address) pairs, of one interface or of all."""
+        """Return (interface index, address) pairs, of one interface or of all.
+
+        `version` is 4 or 6, or 0 for both.
+        """
         if index is None:
             bodies = self.query(rtroutes.get_addresses(version=version))
         else:

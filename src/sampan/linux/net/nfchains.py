@@ -84,7 +84,7 @@ def list_chains() -> dict[Chain, ChainHook | None]:
 
 
 def list_rules(chain: Chain) -> list[NftRule]:
-    """Return the chain's rules in order; none if the chain doesn't exist."""
+    """Return the chain's rules in order; [] if the chain doesn't exist."""
     selector = pack_text(1, chain.table) + pack_text(2, chain.name)
     responses = nf.dump(nf.GET_RULE, nf.FAMILIES[chain.family], selector)
     parsed = (_read_rule(data) for _, data in responses)
@@ -135,7 +135,7 @@ def is_target(expression: tuple[str, Mapping[int, bytes]], target: str) -> bool:
 
 
 def _read_comment(userdata: bytes) -> str:
-    """Return the comment in a rule's user data, which are triples of type, length and value."""
+    """Return the comment if it is the first type-length-value entry of the user data, else ""."""
     if len(userdata) < 2 or userdata[0] != 0:
         return ""
     return userdata[2 : 2 + userdata[1]].rstrip(b"\0").decode(errors="replace")

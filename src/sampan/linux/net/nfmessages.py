@@ -73,8 +73,8 @@ class NftMessage(NamedTuple):
 def commit(changes: Sequence[NftMessage], channel: socket.socket | None = None) -> None:
     """Apply the changes as one transaction. Raises NetlinkError.
 
-    Uses `channel` if given, or else the thread's network namespace. After a failure, `channel`
-    can't be reused.
+    Does nothing without changes. Uses `channel` if given, or else the thread's network namespace.
+    After a failure, `channel` can't be reused.
     """
     if not changes:
         return

@@ -6,7 +6,7 @@ only compiler from nft's language to netlink messages, and it has no call that r
 
 So the commands run twice:
 
-    1. libnftables runs them in a private, empty network namespace: the twin. Only our own tables
+    1. libnftables runs them in a private, empty network namespace, the "twin". Only our own tables
        exist there.
     2. The kernel reports each change in the twin with a notification, which has the format of the
        request that makes this change. These notifications are the compiled commands.

@@ -30,11 +30,11 @@ _INITIAL_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
 
 
 class RulesetChange(Struct, frozen=True):
-    """The `tables` that others touched; in those of `structure`, chains or rules changed."""
+    """The `tables` that others changed; in `restructured_tables`, chains or rules changed."""
 
     tables: frozenset[str] = frozenset()
     structure: frozenset[str] = frozenset()
-    lost_notices: bool = False  # too many came at once: anything may have changed
+    lost_notices: bool = False  # notifications were lost: anything may have changed
 
 
 class RulesetWatch:
@@ -73,7 +73,10 @@ class RulesetWatch:
                     return _read_committer_pid(attribute_map)
 
     def drain(self) -> RulesetChange:
-        """Return the changes that others committed since the last call."""
+        """Return the changes that others committed since the last call, without blocking.
+
+        Sets `overflowed` if the socket's buffer overflowed; raises any other OSError.
+        """
         tables: set[str] = set()
         structure: set[str] = set()
         lost = False

@@ -30,7 +30,10 @@ def ensure_migration() -> bool:
 
 
 def open_holding_socket(listener: TcpListener) -> socket.socket:
-    """Return a socket at which the listener's new connections wait. Raises OSError."""
+    """Return a socket that joins the listener's group and queues its new connections.
+
+    The socket has the listener's owner, address and IPv6 mode. Raises OSError.
+    """
     family = socket.AF_INET if listener.address.version == 4 else socket.AF_INET6
     with ExitStack() as cleanup:
         holder = cleanup.enter_context(socket.socket(family))

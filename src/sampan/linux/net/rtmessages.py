@@ -296,6 +296,7 @@ def parse_failure(body: bytes) -> NetlinkError | None:
 
 
 def parse_link(body: bytes) -> NetlinkLink:
+    """Parse a link message; attributes that it doesn't have become 0 or ""."""
     _, _, index, flags, _ = _IFINFO.unpack_from(body)
     values = dict(attributes(body, _IFINFO.size))
     info = dict(attributes(values.get(_IFLA_LINKINFO, b"")))

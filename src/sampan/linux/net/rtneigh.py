@@ -49,9 +49,7 @@ _NDMSG = struct.Struct("=BxHiHBB")
 
 
 class Vxlan(Struct, frozen=True):
-    """A VXLAN device with the tunnel endpoint (VTEP) `local`, in the bridge with the index
-    `bridge`.
-    """
+    """A VXLAN device; `local` is its tunnel endpoint (VTEP), `bridge` its bridge's index."""
 
     name: str
     vni: int

@@ -1,8 +1,8 @@
 """Inspect and abort the TCP connections of this network namespace.
 
 A connection whose peer disappeared silently persists while the kernel retransmits, for about 15
-minutes. `TcpConnection.repeats` identifies such connections. `abort` closes one immediately: its
-owner's next call fails with ECONNABORTED.
+minutes. `TcpConnection.retransmissions` identifies such connections. `abort` closes one
+immediately: its owner's next call fails with ECONNABORTED.
 
 Messages: <linux/inet_diag.h>, <linux/sock_diag.h>; sock_diag(7).
 """
@@ -39,10 +39,10 @@ _TRAFFIC = struct.Struct("=44xI4xI64xQQ8xI")
 
 
 class TcpConnection(Struct, frozen=True):
-    """A TCP connection. `repeats` counts the retransmissions of its oldest unacknowledged data.
+    """A TCP connection. `retransmissions` counts those of its oldest unacknowledged data.
 
-    `silent_s` is the time since this end last sent data; 0 if it has unsent data or has received
-    data since. `quiet_s` is the time since data was last sent or received.
+    `send_idle_s` is the time since this end last sent data; 0 if it has unsent data or has received
+    data since. `idle_s` is the time since data was last sent or received.
     """
 
     local_port: int

@@ -135,7 +135,7 @@ class EndpointDevices:
     def repair_routes(
         self, path: Path, before: Mapping[int, endpoints.Route], attached: Iterable[SandboxEndpoint]
     ) -> None:
-        """Move default routes that changed since `before` to `attached`; log failures."""
+        """Set the default routes of `attached` that differ from `before`; only log failures."""
         after = endpoints.list_default_routes(attached)
         routes = [route for version, route in after.items() if route != before.get(version)]
         if routes:
@@ -250,7 +250,10 @@ class EndpointDevices:
         self._reattach(network, endpoint)
 
     def _reattach(self, network: LocalNetwork, endpoint: SandboxEndpoint) -> None:
-        """Reattach the endpoint's interface to its bridge, if the bridge was recreated."""
+        """Reattach the endpoint's host interface to its bridge, if the bridge was recreated.
+
+        Also restores the port's options. Does nothing if there is no such interface.
+        """
         if not endpoint.host_interface:
             return
         index = self._provisioner.get_uplink_index(network)

@@ -101,7 +101,7 @@ def ensure_bridge(
     if requests:
         netlink.execute(*requests)
     # published ports on 127.0.0.1 are rewritten to the container's address: without this the
-    # kernel drops packets between loopback addresses and the bridge. The firewall's guard chain
+    # kernel drops packets between loopback addresses and the bridge. The firewall's `guard` chain
     # keeps containers from using it in the other direction
     route_localnet = "1" if has_firewall else "0"
     ensure_sysctl(f"{sysctl_dir}/{network.bridge_name}/route_localnet", route_localnet)

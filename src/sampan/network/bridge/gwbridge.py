@@ -64,7 +64,10 @@ class GatewayBridge(Collaborator, kw_only=True):
     def attach(
         self, container_id: str, path: Path, attached: list[SandboxEndpoint]
     ) -> SandboxEndpoint:
-        """Connect the sandbox at `path` to docker_gwbridge, as its last choice of gateway."""
+        """Connect the sandbox at `path` to docker_gwbridge, as its lowest-priority gateway.
+
+        Creates that network if it is missing. Returns the new endpoint.
+        """
         network = self.ensure()
         template = self._make_endpoint(container_id, network)
         request = EndpointRequest(network.id, gw_priority=_LOWEST_GW_PRIORITY)
@@ -81,7 +84,10 @@ class GatewayBridge(Collaborator, kw_only=True):
         )
 
     def adopt_existing(self, container_id: str, path: Path) -> SandboxEndpoint | None:
-        """Find an earlier daemon's endpoint in docker_gwbridge, and claim its address."""
+        """Read an earlier daemon's docker_gwbridge endpoint from the sandbox; reserve its address.
+
+        Returns None if the network or the endpoint doesn't exist.
+        """
         network = self.table.find_by_name(GATEWAY_NETWORK)
         if network is None:
             return None

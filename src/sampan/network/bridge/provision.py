@@ -72,7 +72,7 @@ class Provisioner:
         *,
         host: Netlink,
     ) -> None:
-        """`netlink` is the bridges' namespace; for a rootless engine `host` is another one."""
+        """Use `netlink` in the bridges' namespace; `host` differs only for a rootless engine."""
         self._host = host
         self._table = table
         self._settings = settings
@@ -103,7 +103,10 @@ class Provisioner:
                 self._try_to_set_up(network, sysctl_dir)
 
     def _try_to_set_up(self, network: LocalNetwork, sysctl_dir: str) -> None:
-        """Set the network up in the kernel; on failure log it and remove its firewall rules."""
+        """Set the network up in the kernel; on failure log it and remove its firewall rules.
+
+        Unavailable is logged as a wait, other errors (OSError, SampanError) with a traceback.
+        """
         try:
             self._set_up(network, sysctl_dir)
         except Unavailable as error:
@@ -246,7 +249,7 @@ class Provisioner:
         ]
 
     def _list_siblings(self, network: LocalNetwork) -> list[LocalNetwork]:
-        """Return the other networks that have the same parent interface."""
+        """Return the other macvlan and ipvlan networks on the same parent; [] for other drivers."""
         return [
             other
             for other in self._table.list_with_devices()
@@ -360,7 +363,11 @@ class Provisioner:
     # --- the default bridge ------------------------------------------------------------------
 
     def _ensure_default_bridge(self) -> None:
-        """Update the default bridge's record from the settings; remove the bridge if disabled."""
+        """Store the default bridge's record, as the settings define it, if it has changed.
+
+        Keeps an existing record's ID and creation time. If the bridge is disabled, tears it down
+        instead. Raises InvalidArgument for settings outside its subnet.
+        """
         existing = self._table.find_by_name(BRIDGE)
         if self._settings.bridge_name == NONE:
             if existing:

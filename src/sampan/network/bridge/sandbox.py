@@ -64,7 +64,10 @@ def create_sandbox(
     factory: namespaces.NetnsFactory | None = None,
     sysctls: Iterable[tuple[str, str]] = (),
 ) -> None:
-    """Create a network namespace with loopback at `path`, with IPv6 off by default."""
+    """Create a network namespace at `path`, with loopback up and IPv6 off by default.
+
+    `sysctls` are applied best-effort. `factory` creates the namespace in a user namespace.
+    """
     namespaces.create_netns(path, lambda: _init_namespace(sysctls), factory)
 
 

@@ -101,7 +101,8 @@ def _pack_edns(question: DnsQuestion) -> bytes:
 def truncate(response: bytes, question: DnsQuestion) -> bytes:
     """Truncate a local response to the records that fit the client's datagram, and set TC.
 
-    Some resolvers (musl before 1.2.4) never retry over TCP, and use the records they received.
+    A response that fits is returned unchanged. Some resolvers (musl before 1.2.4) never retry over
+    TCP, and use the records they received.
     """
     limit = question.edns_bytes or _UDP_LIMIT_BYTES
     if len(response) <= limit:

@@ -146,9 +146,10 @@ def open_name_server(
 
 
 def _bind(kind: socket.SocketKind, port: int) -> socket.socket:
-    """Bind a socket at 127.0.0.11: to `port` if that is still free, else to any.
+    """Return a non-blocking socket at 127.0.0.11, bound to `port` if that is free, else to any.
 
-    A monitor may hold the last daemon's UDP socket; the one that was bound last gets the packets.
+    A monitor may hold the previous daemon's UDP socket; the socket that was bound last gets the
+    packets.
     """
     sock = socket.socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK)
     try:

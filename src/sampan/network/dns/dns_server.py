@@ -80,6 +80,7 @@ class SandboxResolver:
         self._client_count = 0
 
     async def start(self) -> None:
+        """Start serving UDP and TCP queries on the running event loop."""
         asyncio.get_running_loop().add_reader(self._udp.fileno(), self._on_readable)
         self._server = await asyncio.start_server(
             self._serve_tcp, sock=self._tcp, backlog=_ACCEPT_BATCH_SIZE
@@ -129,7 +130,10 @@ class SandboxResolver:
                 self._send(dns.build_servfail(packet, question), client)
 
     def _share_throttled(self, question: dns.DnsQuestion, response: bytes) -> None:
-        """Pass the answer to `share`, rate-limited by SHARE_INTERVAL_S and MAX_SHARED."""
+        """Pass the answer to `share`, at most once per question and `SHARE_INTERVAL_S`.
+
+        After `MAX_SHARED` questions in one interval, further answers are not shared.
+        """
         if time.monotonic() - self._interval_start_s > SHARE_INTERVAL_S:
             self._shared = set()
             self._interval_start_s = time.monotonic()
@@ -152,7 +156,10 @@ class SandboxResolver:
     # --- TCP ----------------------------------------------------------------------------
 
     async def _serve_tcp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer a TCP client until it disconnects or idles; close it at once if over a limit."""
+        """Answer a TCP client until it disconnects or idles; close it at once if over a limit.
+
+        An invalid query or a socket error also closes the connection.
+        """
         task = asyncio.current_task()
         assert task is not None
         if self._client_count >= MAX_TCP_CLIENTS or not self._slots.try_acquire(len(self._tasks)):

@@ -13,7 +13,11 @@ _CACHE_TTL_S = 5.0
 
 
 def read_host_resolv_conf(path: Path = HOST_RESOLV_CONF) -> str:
-    """Return the host's resolv.conf (systemd-resolved's real one); "" if there is none."""
+    """Return the text of the host's resolv.conf, or "" if it can't be read.
+
+    If its only server is systemd-resolved's stub, returns the file with the real servers, if that
+    exists.
+    """
     try:
         text = path.read_text(errors="replace")
         if list_nameservers(text) == _STUB_SERVERS and _STUB_UPSTREAM.exists():

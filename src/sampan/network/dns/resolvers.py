@@ -133,7 +133,7 @@ class Resolvers:
             await resolver.aclose()
 
     async def forget(self, container_id: str) -> None:
-        """Stop the container's resolver and drop its settings."""
+        """Stop the container's resolver, and drop its settings and any postponed start."""
         await self.stop(container_id)
         self._settings.pop(container_id, None)
         self.postponed.pop(container_id, None)

@@ -38,7 +38,7 @@ class NameTable:
         self._swarm: dict[str, tuple[_Table, Mapping[str, SandboxEndpoint]]] = {}
 
     def add(self, endpoint: SandboxEndpoint) -> None:
-        """Register all names of `endpoint`; what an endpoint of that id had before is replaced."""
+        """Register the endpoint's names and addresses, replacing earlier ones of the same id."""
         names, addresses = self._copy_without(endpoint)
         for name in _list_names(endpoint):
             names[name] = (*names.get(name, ()), endpoint)
@@ -47,6 +47,7 @@ class NameTable:
         self._publish(endpoint.network_id, names, addresses)
 
     def remove(self, endpoint: SandboxEndpoint) -> None:
+        """Unregister the names and addresses that were added under the endpoint's id, if any."""
         names, addresses = self._copy_without(endpoint)
         self._endpoints.pop(endpoint.id, None)
         self._publish(endpoint.network_id, names, addresses)

@@ -58,7 +58,10 @@ class Applier:
         return problems
 
     async def _update_relays(self) -> None:
-        """Start and stop relays for the mesh's ports that rules can't translate."""
+        """Start and stop relays for the mesh's ports that rules can't translate.
+
+        Does nothing unless `Mesh.relay_version` has changed since the last call.
+        """
         version = self._mesh.relay_version
         if version != self._relayed_version:
             self._relayed_version = version
@@ -89,6 +92,9 @@ class Applier:
         await watch.run()
 
     async def _avoid_nodes(self, unreachable: frozenset[str]) -> None:
-        """Stop routing traffic to the `unreachable` nodes (VTEPs that miss their probes)."""
+        """Stop routing traffic to the `unreachable` nodes (VTEPs that miss their probes).
+
+        Wakes `run_deferred` if rules were postponed.
+        """
         await self._call(self._overlays.avoid_nodes, unreachable)
         self._wake_if_deferred()

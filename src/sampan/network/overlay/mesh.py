@@ -83,7 +83,7 @@ class Mesh:
         return self._publish(ports)
 
     def remove(self) -> None:
-        """Destroy the ingress sandbox, and record all its published ports as withdrawn."""
+        """Destroy the ingress sandbox, if any, and record all its published ports as withdrawn."""
         if self._endpoint is not None or namespaces.is_netns(self._path):
             self._controller.destroy(INGRESS_SANDBOX)
         self._record_withdrawn(self._published.keys())

@@ -60,7 +60,7 @@ def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
 def _make_placeholder(
     network_id: str, network_name: str, name: str, address: str
 ) -> SandboxEndpoint:
-    """Build a stand-in endpoint that only maps a DNS name to an address in the swarm."""
+    """Build a placeholder endpoint that only maps a DNS name to a swarm address; cached."""
     is_ipv6 = ":" in address
     return SandboxEndpoint(
         id=address,

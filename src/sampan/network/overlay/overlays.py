@@ -105,7 +105,10 @@ class Overlays:
             self._vips.update(state.id, NetworkVips(state.vni, state.services, state.ipv6), {})
 
     def resume(self) -> None:
-        """Apply the stored topology to the kernel, after all containers are restored."""
+        """Apply the stored topology to the kernel, after all containers are restored.
+
+        Failures are logged, and retried by `apply_deferred`.
+        """
         self._reapply(force=True)
 
     # --- changes -------------------------------------------------------------------------
@@ -138,7 +141,10 @@ class Overlays:
         return problems
 
     def avoid_nodes(self, unreachable: frozenset[str]) -> None:
-        """Stop routing traffic to the nodes with these VTEPs, and resume it to all others."""
+        """Stop routing traffic to the nodes with these VTEPs, and resume it to all others.
+
+        If the set has changed, logs a warning and reapplies the topology; otherwise does nothing.
+        """
         if unreachable == self._unreachable:
             return
         log.warning(fields("overlay.silent_nodes", ends=",".join(sorted(unreachable)) or "none"))
@@ -157,7 +163,7 @@ class Overlays:
         return MAX_COOLDOWN_S if delay_s is None and self._failures else delay_s
 
     def apply_deferred(self) -> None:
-        """Write the rules that were postponed or that failed."""
+        """Reapply the topology if it had failures, then write the postponed VIP rules."""
         if self._failures:
             self._reapply()
         for network_id in self._vips.list_deferred():
@@ -193,7 +199,10 @@ class Overlays:
         self._applied[state.id] = state
 
     def _apply_mesh(self, effective: Topology, *, force: bool) -> list[str]:
-        """Apply the topology's published ports to the routing mesh; return the problems."""
+        """Apply the topology's published ports to the return routes and the routing mesh.
+
+        Returns the problems of both. Without an ingress network, removes the mesh.
+        """
         ingress = next((state for state in effective.networks if state.ingress), None)
         endpoints = self._controller.list_endpoints(ingress.id) if ingress else {}
         problems = self._return_routes.sync(ingress, effective.mesh, endpoints)
@@ -212,7 +221,10 @@ class Overlays:
         return self._underlay_mtu
 
     def _ensure_encryption(self, networks: Iterable[OverlayState]) -> None:
-        """Set up WireGuard and its peers, if one of the networks is encrypted."""
+        """Set up WireGuard and its peers, if one of the networks is encrypted.
+
+        Raises WireGuardUnavailable.
+        """
         encrypted = [state for state in networks if OPTION_ENCRYPTED in state.options]
         if encrypted:
             underlay = self._provisioner.underlay
@@ -283,12 +295,18 @@ class Overlays:
         )
 
     def destroy_sandbox(self, container_id: str) -> None:
-        """Destroy the sandbox, then remove unused overlays that the swarm has dropped."""
+        """Destroy the sandbox, then remove unused overlays that the swarm has dropped.
+
+        Failures to remove an overlay are only logged.
+        """
         self._controller.destroy(container_id)
         _log_problems(self._remove_unused())
 
     def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
-        """Disconnect the container, then remove unused overlays that the swarm has dropped."""
+        """Disconnect the container, then remove unused overlays that the swarm has dropped.
+
+        Returns the removed endpoint. Failures to remove an overlay are only logged.
+        """
         endpoint = self._controller.leave(container_id, network_id)
         _log_problems(self._remove_unused())
         return endpoint

@@ -106,7 +106,10 @@ class NodeProber:
 
 
 async def ping_nodes(sock: socket.socket, nodes: Mapping[str, str]) -> set[str]:
-    """Ping each node, wait one period, and return the VTEPs that answered."""
+    """Ping each node, wait `PROBE_INTERVAL_S`, and return the VTEPs that answered.
+
+    `nodes` maps VTEPs to addresses. Socket errors count as missed probes.
+    """
     token = secrets.token_bytes(16)
     vteps = {address: vtep for vtep, address in nodes.items()}
     for address in vteps:
@@ -145,6 +148,7 @@ def _is_reply(packet: bytes, token: bytes) -> bool:
 
 
 def _compute_checksum(message: bytes) -> int:
+    """Return the Internet checksum (RFC 1071) of a message of even length."""
     words: Sequence[Any] = struct.unpack(f"!{len(message) // 2}H", message)
     total = sum(words)
     total = (total & 0xFFFF) + (total >> 16)

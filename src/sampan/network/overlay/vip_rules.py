@@ -46,7 +46,7 @@ class _Family(Struct, frozen=True):
     """The constants of one IP version.
 
     `destination` is the address's offset and length in the IP header, `unreachable` the ICMP code
-    for an unreachable host, and `numbers` the first set id in a transaction.
+    for an unreachable host, and `first_set_id` the first set id in a transaction.
     """
 
     ip: str

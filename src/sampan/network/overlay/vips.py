@@ -81,8 +81,8 @@ class NetworkVips(Struct, frozen=True):
 
     vni: int
     services: tuple[OverlayService, ...] = ()
-    six: bool = False  # the network has IPv6
-    spares_open: bool = False  # the addresses were real ones, and may have connections
+    six: bool = False  # also write IPv6 tables
+    spares_open: bool = False  # the VIPs were real addresses and may have connections
 
 
 class VirtualAddresses:
@@ -145,7 +145,7 @@ class VirtualAddresses:
         return list(self._deferred)
 
     def apply_deferred(self, network_id: str, sandboxes: Mapping[str, Path]) -> None:
-        """Write a network's postponed rules now."""
+        """End the cooldown and write a network's postponed rules now, if the network is known."""
         self._cooldown_until = 0.0
         self._deferred.discard(network_id)
         if network_id in self._networks:
@@ -170,7 +170,7 @@ class VirtualAddresses:
             self._try_write(container_id, path, network_id)
 
     def leave(self, container_id: str, path: Path, network_id: str) -> None:
-        """Remove the network's rules for virtual addresses from the sandbox at `path`."""
+        """Remove a known network's VIP rules from the sandbox at `path`, if that still exists."""
         self._written.pop((container_id, network_id), None)
         vips = self._networks.get(network_id)
         if vips:
@@ -206,7 +206,11 @@ class VirtualAddresses:
     def _write(
         self, container_id: str, path: Path, network_id: str, shrunk: tuple[str, ...] = ()
     ) -> None:
-        """Update the sandbox's rules, and drop tracked UDP flows to the `shrunk` addresses."""
+        """Update the sandbox's rules, and drop tracked UDP flows to the `shrunk` addresses.
+
+        Writes only the differences, or the whole table the first time, after a failure, and if the
+        VNI or IPv6 support changed. Raises OSError.
+        """
         vips = self._networks[network_id]
         written = self._written.pop((container_id, network_id), None)
         start = choose_first_backend(container_id, self._generation)

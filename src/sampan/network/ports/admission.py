@@ -57,5 +57,5 @@ class AdmissionUnsupported(Unsupported):
 
 
 def loosen_loopback_rp_filter() -> None:
-    """Let copies with a client's address come from lo, also where reverse paths are checked."""
+    """Set loose reverse-path filtering on lo, so that copies with a client's address pass."""
     ensure_sysctl("net/ipv4/conf/lo/rp_filter", "2")

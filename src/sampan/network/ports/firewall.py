@@ -11,7 +11,7 @@ table exists exactly while a bridge has an IPv6 subnet and IPv6 rules are enable
 Third-party forward chains are opened for our bridges by `foreign_chains` (nftables),
 `legacy_chains` (iptables-legacy) and `firewalld`.
 
-With `gated`, the host's input rules decide on new connections to published ports (`admission`).
+With `firewall_mode`, the host's input rules filter connections to published ports (`admission`).
 
 `ContainerLinkRules` opens ports between linked containers on a bridge with `icc` off, only while
 both run: the next owner of a released address must not inherit its permissions.
@@ -59,7 +59,7 @@ class Firewall:
         self._firewalld = Firewalld()
         self._links: set[LinkRule] = set()
         self._keeps_old_tables = False
-        self._has_ipv6_table = False  # the IPv6 table is there
+        self._has_ipv6_table = False  # the IPv6 table exists
         self._needs_rewrite = False  # the last rewrite failed
         self._legacy = LegacyChains(table)
         self._foreign = ForeignChains(table, iptables=not self._legacy.is_default_backend)
@@ -67,7 +67,7 @@ class Firewall:
     def start(self) -> None:
         """Write the tables, or keep a previous daemon's tables until `finish_restore`.
 
-        With `gated`, raises AdmissionUnsupported if the kernel rejects those rules.
+        With `firewall_mode`, raises AdmissionUnsupported if the kernel rejects those rules.
         """
         if self._gated:
             self._prepare_admission()
@@ -121,9 +121,9 @@ class Firewall:
         self._open_foreign_firewalls()
 
     def add_bridges(self, bridges: Iterable[BridgeRules]) -> None:
-        """Add the rules of many bridges in one transaction.
+        """Add the rules of new or changed bridges in one transaction; open third-party firewalls.
 
-        A failure is only logged: no bridge is added, and `add_bridge` adds them individually.
+        A rejection is only logged: no bridge is added, and `add_bridge` adds them individually.
         """
         added = [bridge for bridge in bridges if self._bridges.get(bridge.name) != bridge]
         if not added:
@@ -210,7 +210,10 @@ class Firewall:
             self.add_ports(rules)
 
     def remove_ports(self, rules: Iterable[PortRule]) -> None:
-        """Remove the port rules, skipping any that another rule has replaced."""
+        """Remove the port rules, skipping any that another rule has replaced.
+
+        Also updates the ports that trusted interfaces may reach.
+        """
         direct = self._list_direct_targets()
         removed = [rule for rule in rules if self._ports.get(rule.key) == rule]
         for rule in removed:
@@ -247,7 +250,10 @@ class Firewall:
         ]
 
     def allow_links(self, links: Iterable[LinkRule]) -> None:
-        """Open ports between linked containers on a bridge with `icc` off."""
+        """Open ports between linked containers on a bridge with `icc` off.
+
+        Skips links that are already open, and IPv6 links if IPv6 rules are disabled.
+        """
         added = {link for link in links if self.has_rules_for(link.source_ip)} - self._links
         self._links |= added
         self._commit("".join(render_link_element(self._table, "add", link) for link in added))
@@ -273,7 +279,8 @@ class Firewall:
     def repair_unwatched(self) -> None:
         """Repair the rules whose changes cause no notification.
 
-        Those are iptables-legacy's, firewalld's, and our tables after a failed write.
+        Those are iptables-legacy's, firewalld's after a failed call, and our tables after a failed
+        write. In firewall mode, also loosens lo's reverse path filter again.
         """
         if self._needs_rewrite and not self._keeps_old_tables:
             self._write_all()

@@ -51,7 +51,7 @@ def find_native_position(rules: Sequence[ForwardRule], own_chain: str) -> int | 
     """Return where to insert our jump in a native chain; None if it is already there.
 
     The position is before the first unconditional drop or reject, or else the end, and before the
-    idle rules that precede it. Other engines' jumps may follow ours.
+    passive rules that precede it. Other engines' jumps may follow ours.
     """
     end = next((index for index, rule in enumerate(rules) if rule.ends), len(rules))
     while end and rules[end - 1].idle:

@@ -50,7 +50,7 @@ class PortAllocated(Internal):
         self.port = port
 
     def is_caused_by(self, proto: str, host_ip: str, port: int) -> bool:
-        """Return whether another container's binding conflicts with the refused binding."""
+        """Return whether a binding has this protocol and port on the same or a wildcard address."""
         addresses = {host_ip, self.host_ip}
         overlaps = len(addresses) == 1 or not addresses.isdisjoint({"", *ANY_ADDRESSES})
         return overlaps and (proto, port) == (self.proto, self.port)
@@ -80,7 +80,7 @@ class HostPortsExhausted(Internal):
 
 
 class Reservation(Struct, frozen=True):
-    """A reserved host port. `holder` is the bound socket, or None (SCTP, rootless, lost port)."""
+    """A reserved host port. `bound_socket` is None for SCTP, if rootless, or for a lost port."""
 
     proto: str
     host_ip: str

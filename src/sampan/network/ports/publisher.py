@@ -85,6 +85,7 @@ class Publication(Struct):
         return rules
 
     def describe(self) -> tuple[PublishedPort, ...]:
+        """Return one `PublishedPort` per reservation, that is, per host port and address."""
         return tuple(
             PublishedPort(reservation.proto, port, reservation.host_ip, reservation.port)
             for reservation, port in self.ports
@@ -177,7 +178,8 @@ class PortPublisher:
         """Publish `requests` for `successor`, taking over the matching ports of `source`.
 
         Those ports switch in one transaction, and open connections keep their target. The other
-        ports of `source` are withdrawn. Raises the errors of `publish`.
+        ports of `source` are withdrawn. Returns all of the successor's ports. Raises the errors of
+        `publish`.
         """
         old = self._publications.get(source, Publication())
         remaining = list(old.ports)
@@ -248,7 +250,10 @@ class PortPublisher:
             self._set_reservation_targets(self._publications[container_id])
 
     def redirect(self, container_id: str, target: PortTarget) -> None:
-        """Point the container's ports at `target`, which may be empty; revert on failure."""
+        """Point the container's ports at `target`, which may be empty; revert on failure.
+
+        Deletes their tracked UDP flows. Does nothing without ports, or if the target is unchanged.
+        """
         publication = self._publications.get(container_id)
         if publication is None or publication.target == target:
             return
@@ -321,7 +326,10 @@ class PortPublisher:
         delete_udp_flows_to_ports({port for port, is_ipv6 in ports if is_ipv6}, socket.AF_INET6)
 
     def open_relay_listeners(self, container_id: str) -> list[tuple[socket.socket, int]]:
-        """Listen on the ports that need a relay; return (socket duplicate, container port)."""
+        """Listen on the TCP and UDP ports that need a relay; skip ports without a bound socket.
+
+        Returns pairs of a non-blocking duplicate of the socket and the container port.
+        """
         publication = self._publications.get(container_id)
         listeners: list[tuple[socket.socket, int]] = []
         for reservation, container_port in publication.ports if publication else ():

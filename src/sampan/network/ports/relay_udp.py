@@ -46,6 +46,7 @@ class UdpRelay:
         self._sweep: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
+        """Enlarge the receive buffer, request destination addresses, and start forwarding."""
         self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
         if self._is_ipv6:
             self._listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
@@ -54,6 +55,7 @@ class UdpRelay:
         self._loop.add_reader(self._listener, self._on_client_readable)
 
     async def aclose(self) -> None:
+        """Close the listening socket and all flows."""
         self._loop.remove_reader(self._listener)
         self._listener.close()
         if self._sweep:
@@ -62,7 +64,11 @@ class UdpRelay:
             self._close_flow(key)
 
     def _on_client_readable(self) -> None:
-        """Forward a burst of waiting packets from clients to the container."""
+        """Forward up to `_BATCH_SIZE` waiting packets from clients to the container.
+
+        Opens or refreshes each client's flow. A packet that has no flow or can't be sent is
+        dropped.
+        """
         for _ in range(_BATCH_SIZE):
             try:
                 data, ancillary, _, client = self._listener.recvmsg(_PACKET_BYTES, _PKTINFO_BYTES)
@@ -104,7 +110,11 @@ class UdpRelay:
         return flow
 
     def _on_container_readable(self, key: tuple[ClientAddress, bytes], flow: Flow) -> None:
-        """Forward a burst of the container's replies to the flow's client."""
+        """Forward up to `_BATCH_SIZE` of the container's replies to the flow's client.
+
+        Replies keep the flow alive, and come from the address that the client contacted. Socket
+        errors are ignored.
+        """
         client, pktinfo = key
         kind = (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO)
         if not self._is_ipv6:

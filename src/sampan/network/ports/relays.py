@@ -75,6 +75,7 @@ class Relays:
                 await relays.pop(key).aclose()
 
     async def stop(self, container_id: str) -> None:
+        """Close the container's relays, if any, and abort their connections."""
         for relay in self._relays.pop(container_id, {}).values():
             await relay.aclose()
 

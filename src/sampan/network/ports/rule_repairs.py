@@ -37,6 +37,7 @@ class RuleRepairer:
         self._foreign_rules_changed = False  # others changed chains or rules of theirs
 
     def start(self) -> None:
+        """Start watching the ruleset for changes, and start the periodic repair task."""
         loop = asyncio.get_running_loop()
         loop.add_reader(self._watch.fileno(), self._on_change)
         self._poll_task = loop.create_task(self._repair_unwatched())
@@ -50,7 +51,11 @@ class RuleRepairer:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_change(self) -> None:
-        """Read ruleset change notifications, and start a repair if our rules may be affected."""
+        """Read ruleset change notifications, and start a repair if our rules may be affected.
+
+        That is so if our table changed, notifications were lost, or any chains or rules changed. A
+        running repair task picks up the change instead.
+        """
         change = self._watch.drain()
         self._own_table_changed |= change.lost_notices or self._table in change.tables
         self._foreign_rules_changed |= bool(change.structure)
@@ -74,7 +79,7 @@ class RuleRepairer:
             self._repair_task = None
 
     async def _repair_unwatched(self) -> None:
-        """Periodically repair the firewall rules whose changes send no notifications."""
+        """Call `Firewall.repair_unwatched` every `_POLL_INTERVAL_S`; log failures and continue."""
         while True:
             await asyncio.sleep(_POLL_INTERVAL_S)
             try:

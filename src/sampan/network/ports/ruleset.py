@@ -14,7 +14,7 @@
     forward                       other machines' packets for loopback, from internal bridges,
                                   between others, unpublished ports: drop
 
-A `gated` table also has the rules of `admission`.
+In `firewall_mode`, the table also has the rules of `admission`.
 
 A neighbour may route 127.0.0.0/8 to the host, and its packets are translated before the kernel
 would refuse them. The host's own clients never pass `forward`, so these connections are dropped
@@ -122,8 +122,8 @@ class BridgeRules(Struct, frozen=True):
     name: str
     subnet: str = ""
     subnet6: str = ""
-    internal: bool = False  # nothing in, nothing out
-    sealed: bool = False  # nothing to the host either
+    internal: bool = False  # no traffic from or to other networks
+    sealed: bool = False  # no traffic to the host either (the set `sealed`)
     icc: bool = True  # containers of the bridge may talk to each other
     masquerade: bool = True
     source: str = ""  # the SNAT address for egress; "": the outgoing interface's
@@ -221,8 +221,8 @@ def render_direct_element(table: str, action: str, target: tuple[str, str, int])
 def render_port_element(table: str, action: str, rule: PortRule, *, gated: bool = False) -> str:
     """Render the nft commands that "add" or "delete" a port in `ports` or `addrports`.
 
-    A specific host address selects `addrports`. With `gated`, the matching admission set changes
-    too.
+    A specific host address selects `addrports`. With `firewall_mode`, the matching admission set
+    changes too.
     """
     family = get_family(rule.host_ip)
     key = f"{rule.proto} . {rule.host_port}"

@@ -164,7 +164,7 @@ class RelayPeer(asyncio.Protocol):
             self.other.transport.write(data)
 
     def eof_received(self) -> bool:
-        """Pass the end of input on, and stay open while the other side may still answer."""
+        """Forward the EOF to the other side; return False, to close, once both sides sent EOF."""
         self.got_eof = True
         if self.other.transport:
             self.other.transport.write_eof()

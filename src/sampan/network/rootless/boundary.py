@@ -41,7 +41,10 @@ class RootlessNamespaces:
         return self._sandbox_thread.submit(sandbox.open_socket, path, family, kind).result()
 
     def close(self, *, stop_keeper: bool) -> None:
-        """Disconnect from the keeper; `stop_keeper` also closes all ports and egress."""
+        """Disconnect from the port keeper, and close the thread and the netlink sockets.
+
+        `stop_keeper` also closes all ports and egress.
+        """
         self.ports.close(stop_keeper=stop_keeper)
         self._sandbox_thread.shutdown()
         self.host.close()

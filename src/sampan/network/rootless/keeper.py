@@ -1,4 +1,4 @@
-"""The process that proxies a rootless engine's published ports and supervises its uplink.
+"""The port keeper: a helper process that proxies a rootless engine's ports and runs its uplink.
 
     python -m sampan.network.rootless.keeper LISTENER NETNS
 
@@ -76,7 +76,7 @@ class Keeper:
         self._ports: dict[PortKey, _Port] = {}
 
     async def serve(self, listener: socket.socket) -> None:
-        """Keep the uplink running and answer one daemon after the other, until cancelled."""
+        """Keep the uplink running and serve one daemon connection at a time, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._uplink.supervise())
             while True:
@@ -115,7 +115,7 @@ class Keeper:
         return []
 
     async def _bind(self, key: PortKey) -> int:
-        """Bind the port on the host, unless it is held; return the errno of a failure, or 0."""
+        """Bind the port on the host, unless it is bound; return the errno of a failure, or 0."""
         if key not in self._ports:
             try:
                 listener = await self._loop.run_in_executor(self._host_thread, bind_port, *key)

@@ -1,4 +1,4 @@
-"""The daemon's connection to the keeper, and the ports that it has there.
+"""The daemon's connection to the port keeper, the helper process that binds rootless ports.
 
 A dedicated thread adopts the keeper of an earlier daemon or starts one, and replaces one that exits
 or hangs. The new keeper is given all ports again. Calls come from the networking thread.
@@ -90,7 +90,11 @@ class RootlessPortReservations(PortReservations):
             self._request("sweep")
 
     def close(self, *, stop_keeper: bool) -> None:
-        """Disconnect, so that later releases change nothing; optionally stop the keeper."""
+        """Disconnect and stop reconnecting, so that later releases change nothing.
+
+        With `stop_keeper`, a connected keeper gets SIGTERM and `STOP_TIMEOUT_S` to exit, and its
+        socket file is removed.
+        """
         self._closed.set()
         with self._lock:
             if self._channel is None:
@@ -123,7 +127,10 @@ class RootlessPortReservations(PortReservations):
     # --- the thread --------------------------------------------------------------------------
 
     def _keep_connected(self) -> None:
-        """Connect to the keeper, and replace it whenever it exits, until `close` is called."""
+        """Connect to the keeper, and replace it whenever it exits, until `close` is called.
+
+        Ignores OSError; each retry follows `RETRY_DELAY_S` and logs a warning.
+        """
         while not self._closed.is_set():
             with suppress(OSError):
                 with self._lock:

@@ -1,7 +1,7 @@
 """Keep pasta or slirp4netns running, which connect the engine's network namespace to the outside.
 
 Both read packets from an interface in the namespace and open ordinary sockets on the host for them.
-Neither may reach the host's loopback or forward ports: the keeper does that.
+Neither may reach the host's loopback or forward ports: the port keeper (keeper.py) does that.
 """
 
 import asyncio
@@ -108,7 +108,7 @@ async def _wait_for_route(exited: asyncio.Event) -> bool:
 
 
 def _explain_failure(failed: list[str]) -> str:
-    """Return why there is no egress, given these failures."""
+    """Return why there is no egress: nothing is installed, no TUN access, or else `failed`."""
     if not failed:
         return f"neither pasta nor slirp4netns is installed; {dependencies.UPLINK.hint()}"
     if not os.access(TUN, os.R_OK | os.W_OK):

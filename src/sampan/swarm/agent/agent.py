@@ -171,7 +171,10 @@ class Agent(Collaborator, kw_only=True):
         raise SessionEnded
 
     async def _send_heartbeats(self, link: ManagerLink, welcome: Welcome) -> None:
-        """Send heartbeats at the period that the manager asks for, until cancelled."""
+        """Send heartbeats at 80-100% of the period that the manager last asked for.
+
+        Runs until cancelled, or until a call raises.
+        """
         period_ns = welcome.period_ns
         while True:
             await self.clock.sleep(int(period_ns * random.uniform(0.8, 1)))  # noqa: S311 - no secret
@@ -180,7 +183,7 @@ class Agent(Collaborator, kw_only=True):
             )
 
     async def _send_reports(self, link: ManagerLink, session: str) -> None:
-        """Send batches of task statuses to the manager, until cancelled."""
+        """Send batches of task statuses, acknowledging each, until cancelled or a call raises."""
         while True:
             batch = await self.worker.reports.wait_for_batch()
             await link.call(REPORT, ReportRequest(session, batch))

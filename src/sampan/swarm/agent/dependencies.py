@@ -44,7 +44,7 @@ class Dependencies:
 
 
 def list_file_ids(spec: TaskSpec) -> frozenset[str]:
-    """Return the ids of a task's secrets and configs."""
+    """Return the ids of a task's secrets and configs; empty without a container spec."""
     container = spec.ContainerSpec
     if container is None:
         return frozenset()

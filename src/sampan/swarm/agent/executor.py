@@ -81,11 +81,13 @@ class TaskController(Protocol):
     async def remove(self) -> None:
         """Remove the task's container, anonymous volumes and files."""
 
-    async def observe(self) -> ObservedTask: ...
+    async def observe(self) -> ObservedTask:
+        """Return the status and host-mode ports of the task's container, if it has one."""
 
 
 class Executor(Protocol):
-    async def describe(self) -> NodeDescription: ...
+    async def describe(self) -> NodeDescription:
+        """Return this node's description, which the agent sends when it opens a session."""
 
     async def configure(self, node: Node) -> None:
         """Apply this node's stored record. Called before any task and on each change."""

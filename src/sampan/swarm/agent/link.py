@@ -48,6 +48,7 @@ class PeerLink(Collaborator):
 
     @asynccontextmanager
     async def open_session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
+        """Open a session stream, whose reads time out after `IDLE_TIMEOUT_S`."""
         stream = self.client.stream(
             self.address, routes.SESSION_PATH, hello, read_timeout_s=IDLE_TIMEOUT_S
         )
@@ -82,6 +83,7 @@ class LocalLink(Collaborator):
     async def call(
         self, method: PeerMethod[RequestBody, Reply], request: RequestBody, timeout_s: float = 0
     ) -> Reply:
+        """Call the method's handler directly; `timeout_s` is ignored."""
         handler = routes.map_session_calls(self.dispatcher, self.broker)[method]
         return cast("Reply", await handler(self.node_id, request))
 

@@ -31,6 +31,7 @@ class TaskRecords:
         self._workers = workers
 
     async def load(self) -> list[TaskRecord]:
+        """Return all records, sorted by task id. Raises OSError or msgspec.DecodeError."""
         def read() -> list[bytes]:
             return [path.read_bytes() for path in sorted(self._directory.glob("*.json"))]
 
@@ -38,6 +39,7 @@ class TaskRecords:
         return [msgspec.json.decode(body, type=TaskRecord) for body in records]
 
     async def save(self, record: TaskRecord) -> None:
+        """Write the task's record, creating the directory if needed. Raises OSError."""
         def write() -> None:
             self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             write_atomic(self._directory / f"{record.task.id}.json", msgspec.json.encode(record))

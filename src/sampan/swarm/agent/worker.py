@@ -61,6 +61,7 @@ class Worker:
         self._background.add(asyncio.create_task(metering.run(), name="metering"))
 
     async def close(self) -> None:
+        """Cancel the task managers, removals and background jobs; containers keep running."""
         await cancel_all([*self._running.values(), *self._removals.values(), *self._background])
 
     async def apply(self, assigned: Assigned) -> None:

@@ -138,6 +138,7 @@ class AddressPools:
                 self._pools[network.id, version] = _Pool(network, version)
 
     def remove_network(self, network_id: str) -> None:
+        """Forget the network's IPv4 and IPv6 pools, if any."""
         for version in (4, 6):
             self._pools.pop((network_id, version), None)
 

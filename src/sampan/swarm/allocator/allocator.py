@@ -79,7 +79,12 @@ class Allocator(Reconciler[Key]):
         return _make_keys(self.tables.all(Network)) + self._list_all_keys()
 
     def list_affected_keys(self, event: StoreEvent) -> Iterable[Key]:
-        """Update the allocations for a store event, and return the keys to plan again."""
+        """Update the allocations for a store event, and return the keys to plan again.
+
+        A network affects itself and all services, nodes and new tasks; a service itself and its new
+        tasks; a node itself; a task itself if it is new, or else its node if it was assigned or
+        ended. For removals, see `_handle_removal`.
+        """
         item = event.item
         if event.action == StoreAction.REMOVED:
             return list(self._handle_removal(item))
@@ -185,7 +190,7 @@ class Allocator(Reconciler[Key]):
                 self.enqueue(key)
 
     def _list_task_keys(self, task: Task, old: Object | None) -> Iterator[Key]:
-        """Yield the key of a new task, or of its node if the task was assigned or ended."""
+        """Yield a new task's key, or its node's if a task with networks was assigned or ended."""
         if _is_new(task):
             yield Task.KIND, task.id
         elif task.networks and task.node_id:
@@ -210,7 +215,11 @@ class Allocator(Reconciler[Key]):
     # --- decisions -----------------------------------------------------------------------
 
     def _allocate(self, item: Object) -> list[ChangeGroup]:
-        """Reserve the resources that the object is missing, and return the changes to store."""
+        """Reserve the resources that the object is missing, and return the changes to store.
+
+        Returns [] if nothing is missing. Raises NetworkNotAllocated, AddressesExhausted, or another
+        SampanError.
+        """
         match item:
             case Network() if subnets.needs_allocation(item):
                 return self._plan_network(item)
@@ -294,7 +303,11 @@ class Allocator(Reconciler[Key]):
         return [[Update(replace(pending, networks=networks, endpoint=endpoint))]]
 
     def _handle_failure(self, item: Object, error: SampanError) -> list[ChangeGroup]:
-        """Release a failed plan's allocations, log the error once, and set it on waiting tasks."""
+        """Release a failed plan's allocations, and log each distinct error message once.
+
+        For a task, returns the change that sets the error in its status. For a service, records the
+        error, requeues its new tasks and returns [].
+        """
         self._sync_pools(item)
         if error.message not in self._logged_errors:  # not once for each of a thousand tasks
             self._logged_errors.add(error.message)

@@ -90,7 +90,10 @@ def _allocate_vip(
 
 
 def is_endpoint_current(service: Service, networks: NetworkLookup) -> bool:
-    """Return whether the service's endpoint is what its spec asks for."""
+    """Return whether the endpoint has the mode, ports and virtual IPs that the spec asks for.
+
+    Returns False without an endpoint, or if one of the service's networks is unallocated.
+    """
     endpoint = service.endpoint
     spec = service.spec
     if endpoint is None or endpoint.mode != get_endpoint_mode(spec):
@@ -138,7 +141,11 @@ def allocate_attachments(
 def _attach(
     task: Task, config: NetworkAttachmentConfig, network: Network | None, addresses: AddressPools
 ) -> TaskAttachment:
-    """Build the task's attachment to the network, keeping or allocating overlay addresses."""
+    """Build the task's attachment to the network, keeping or allocating overlay addresses.
+
+    Other networks get no addresses; without `network`, the id is the config's target. Raises
+    AddressesExhausted.
+    """
     allocated: tuple[str, ...] = ()
     if network is not None and _is_overlay(network):
         existing = (

@@ -41,6 +41,7 @@ class MeshPortAllocator:
                 self._reserve(service.id, _get_key(port))
 
     def release(self, service_id: str) -> None:
+        """Free all mesh ports that the service still owns."""
         for key in self._by_service.pop(service_id, ()):
             if self._owners.get(key) == service_id:
                 del self._owners[key]

@@ -58,6 +58,7 @@ def make_ingress_network() -> Network:
 
 
 def is_allocated(network: Network) -> bool:
+    """Return whether the network has both a VXLAN id and subnets."""
     return bool(network.vni and network.subnets)
 
 

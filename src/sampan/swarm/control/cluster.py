@@ -46,6 +46,10 @@ class Clusters:
         return cluster
 
     def get_info(self) -> ClusterInfo:
+        """Return the swarm's API view without join tokens.
+
+        Raises Internal if it isn't stored yet.
+        """
         return views.view_cluster(self._get())
 
     def inspect(self) -> SwarmView:

@@ -64,6 +64,7 @@ class SwarmFiles(Generic[Item, Spec, View]):
         ]
 
     def inspect(self, reference: str) -> View:
+        """Return an item's view by id, name or id prefix. Raises ObjectMissing if there is none."""
         return self._view(self._get(reference))
 
     async def create(self, spec: Spec) -> Created:

@@ -83,7 +83,10 @@ def update_image_id(
 def list_stale_image_warnings(
     stored: ServiceSpec, updated: ServiceSpec, image: ManagerImage | None
 ) -> list[str]:
-    """Return a warning if an update creates tasks from another image than the tag names now."""
+    """Return a warning if an update creates tasks from another image than the tag names now.
+
+    Returns [] if the task template is unchanged, has no image id, or the manager has no such image.
+    """
     container = get_container(updated)
     if updated.TaskTemplate == stored.TaskTemplate or not container.ImageID:
         return []

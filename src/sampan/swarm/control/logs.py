@@ -57,7 +57,10 @@ class Logs:
     def open_service_logs(
         self, reference: str, request: LogRequest
     ) -> tuple[bool, AsyncIterator[bytes]]:
-        """Return whether the output is raw (a TTY), and its chunks. Bad requests raise at once."""
+        """Return whether the service's output is raw (a TTY), and its log chunks.
+
+        Raises at once: ObjectMissing, AmbiguousReference, or Internal if no stream is requested.
+        """
         service = get_object(self._store.tables, Service, reference)
         return self._open(
             lambda task: task.service_id == service.id, service.spec.TaskTemplate, request

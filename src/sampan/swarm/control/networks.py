@@ -61,7 +61,7 @@ class SwarmNetworks:
     async def create(self, request: NetworkCreate) -> str:
         """Validate and store a new overlay network, and return its id.
 
-        A trial allocation checks the subnets; the allocator assigns them later. Raises
+        A dry-run allocation checks the subnets; the allocator assigns them later. Raises
         InvalidArgument, NetworkNameInUse, Unsupported, PoolsExhausted, or RpcAlreadyExists for a
         second ingress network.
         """
@@ -124,7 +124,7 @@ class SwarmNetworks:
         await remove_object(self._store, network)
 
     def list_warnings(self) -> list[str]:
-        """Return warnings about nearly full networks; they are counted only after changes."""
+        """Return warnings about nearly full networks; cached until the store's revision changes."""
         if self._warnings_revision != (revision := self._store.tables.revision):
             self._warnings_revision = revision
             self._warnings = list(list_address_warnings(self._store.tables))
@@ -172,7 +172,10 @@ def _check_supported(request: NetworkCreate) -> None:
 
 
 def _wants_ipv6(request: NetworkCreate) -> bool:
-    """Return whether IPv6 is asked for, by the flag or by the option that stack files use."""
+    """Return whether IPv6 is requested, by the flag or by the option that stack files use.
+
+    Without the flag, an option that isn't a boolean raises InvalidArgument.
+    """
     value = (request.Options or {}).get(OPTION_ENABLE_IPV6, "")
     return bool(request.EnableIPv6) or bool(value and parse_bool_option(OPTION_ENABLE_IPV6, value))
 

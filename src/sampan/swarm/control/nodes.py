@@ -33,7 +33,7 @@ DEMOTION_TIMEOUT_S = 20.0
 
 
 class ManagerState(Struct, frozen=True):
-    """A manager's state in the store: whether it leads, and whether it answers."""
+    """A manager's state in etcd: whether it is the leader, and whether it is reachable."""
 
     leads: bool
     is_reachable: bool
@@ -68,6 +68,10 @@ class Nodes:
         ]
 
     def inspect(self, reference: str) -> NodeView:
+        """Return a node's view by id, name or id prefix.
+
+        Raises ObjectMissing, AmbiguousReference.
+        """
         node = get_object(self._store.tables, Node, reference)
         return views.view_node(node, _view_manager(node, self._managers.get_manager_states()))
 

@@ -28,7 +28,7 @@ from sampan.wire.swarm import ConfigSpec, SecretSpec
 from sampan.wire.swarm_views import RevisionView
 
 MAX_EARLIER_EDITIONS = 5
-MAX_RECORD_CHARACTERS = 1_400_000  # total for all editions; etcd's default limit is 1.5 MiB
+MAX_RECORD_CHARACTERS = 1_400_000  # total for all revisions; etcd's default limit is 1.5 MiB
 ON_UPDATE_LABEL = "org.sampan.on-update"
 RESTART = "restart"
 NOTHING = "nothing"
@@ -150,9 +150,9 @@ async def _commit(store: Store, item: Secret | Config, reaction: ContentReaction
 
 
 def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReaction) -> Item:
-    """Return the item's next edition, with new content and the reaction's signal.
+    """Return the item's next revision, with new content and the reaction's signal.
 
-    The current content becomes an earlier edition; the oldest ones are dropped to fit the limits.
+    The current content joins the history, whose oldest entries are dropped to fit the limits.
     """
     previous = Edition(
         number=item.edition, data=item.spec.Data, since_ns=item.since_ns or item.created_ns
@@ -168,7 +168,7 @@ def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReactio
 
 
 def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
-    """Return the item's next edition, with its current and previous content swapped.
+    """Return the item's next revision, with its current and previous content swapped.
 
     Raises FailedPrecondition if there is no previous content.
     """
@@ -179,7 +179,10 @@ def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
 
 
 def _limit_editions(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
-    """Yield up to `MAX_EARLIER_EDITIONS` that fit in a record that has `size` characters."""
+    """Yield the newest revisions that fit in a record that already has `size` characters.
+
+    Stops at `MAX_EARLIER_REVISIONS`, or before exceeding `MAX_RECORD_CHARACTERS`.
+    """
     for revision in earlier[:MAX_EARLIER_EDITIONS]:
         size += len(revision.data)
         if size > MAX_RECORD_CHARACTERS:
@@ -199,7 +202,7 @@ def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
 
 
 def view_editions(item: Secret | Config) -> list[RevisionView] | None:
-    """Return the editions, newest first; None if the content never changed."""
+    """Return the content revisions, newest first; None if the content never changed."""
     if item.edition == 1:
         return None
     current = Edition(number=item.edition, data="", since_ns=item.since_ns)

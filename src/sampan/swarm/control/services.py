@@ -77,6 +77,10 @@ class SwarmServices(Collaborator):
         ]
 
     def inspect(self, reference: str, *, insert_defaults: bool = False) -> ServiceView:
+        """Return a service's view by id, name or id prefix; optionally fill in the spec's defaults.
+
+        Raises ObjectMissing or AmbiguousReference.
+        """
         view = self._view(get_object(self.store.tables, Service, reference))
         return replace(view, Spec=fill_defaults(view.Spec)) if insert_defaults else view
 
@@ -191,7 +195,7 @@ class SwarmServices(Collaborator):
         return Rebalanced(Moved=[task.id for task in moves])
 
     async def remove(self, reference: str) -> None:
-        """Remove a service; the orchestrators remove its tasks."""
+        """Remove a service; the orchestrators remove its tasks. Raises ObjectMissing."""
         await remove_object(self.store, get_object(self.store.tables, Service, reference))
 
     def _view(self, service: Service, *, status: bool = False) -> ServiceView:

@@ -38,7 +38,10 @@ _NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
 
 
 def check_spec(spec: ServiceSpec) -> None:
-    """Raise RpcInvalidArgument for an invalid spec; RpcUnknown for bad constraints, like Docker."""
+    """Validate the name, task, update and rollback policies, endpoint, mode and moving volumes.
+
+    Raises RpcInvalidArgument, or RpcUnknown for invalid constraints, as Docker does.
+    """
     check_name(spec.Name)
     _check_task(spec.TaskTemplate)
     for kind, policy in (("update", spec.UpdateConfig), ("rollback", spec.RollbackConfig)):

@@ -69,7 +69,10 @@ def _normalize_task(task: TaskSpec) -> TaskSpec:
 
 
 def _normalize_container(container: ServiceContainer) -> ServiceContainer:
-    """Fill in the isolation and validate mount types. Credential specs raise Unsupported."""
+    """Lower-case the isolation ("default" if empty), and validate it and the mount types.
+
+    Raises InvalidArgument for unknown values, and Unsupported for a credential spec.
+    """
     isolation = container.Isolation or "default"
     if isolation.lower() not in {"default", "process", "hyperv"}:
         raise InvalidArgument(f'invalid isolation: "{container.Isolation}"')
@@ -108,7 +111,11 @@ def _normalize_mode(mode: ServiceMode) -> ServiceMode:
 def _normalize_policy(
     policy: UpdatePolicy | None, kind: str, actions: frozenset[str]
 ) -> UpdatePolicy | None:
-    """Validate an update or rollback (`kind`) policy, and fill in its action and order."""
+    """Validate an update or rollback (`kind`) policy; default to "pause" and "stop-first".
+
+    Returns None for None. Raises InvalidArgument for an unknown order or an action outside
+    `actions`.
+    """
     if policy is None:
         return None
     if policy.FailureAction not in actions:

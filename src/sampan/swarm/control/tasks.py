@@ -58,11 +58,15 @@ class Tasks:
         ]
 
     def inspect(self, reference: str) -> TaskView:
+        """Return a task's view by id or id prefix. Raises ObjectMissing, AmbiguousReference."""
         return views.view_task(self._store.tables, get_object(self._store.tables, Task, reference))
 
 
 def _list_candidates(tables: Tables, filters: Filters, nodes: set[str]) -> list[Task]:
-    """Return the tasks of the services or nodes that are filtered on, or all tasks."""
+    """Return the tasks of the filtered services, or else of `nodes`, or else all tasks.
+
+    Raises ObjectMissing for an unknown service.
+    """
     if "service" in filters:
         services = {
             get_object(tables, Service, reference).id for reference in filters.get("service")

@@ -118,7 +118,7 @@ def _strip_status(task: Task) -> Task:
 
 
 def _strip_history(item: Item) -> Item:
-    """Return a secret or config without earlier editions and version, which nodes don't need."""
+    """Return a secret or config without its history, version and update time, for nodes."""
     return replace(item, earlier=(), version=0, updated_ns=0)
 
 

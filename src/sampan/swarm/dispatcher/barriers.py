@@ -45,7 +45,11 @@ class Barriers(Collaborator, kw_only=True):
             await other.wait_applied(revision)
 
     async def wait_applied(self, revision: int) -> None:
-        """Wait up to BARRIER_TIMEOUT_NS until this manager's nodes have applied this revision."""
+        """Wait until this manager's nodes have applied this revision.
+
+        Waits for the dispatcher to see it, then sends each session a barrier. Returns silently
+        after `BARRIER_TIMEOUT_NS`.
+        """
         deadline_ns = self.clock.monotonic_ns() + BARRIER_TIMEOUT_NS
         while self.seen_revision() < revision:
             if self.clock.monotonic_ns() >= deadline_ns:

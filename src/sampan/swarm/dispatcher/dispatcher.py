@@ -1,7 +1,7 @@
 """The manager side of node sessions. Any manager can serve any node.
 
     store's commits --> sessions that they concern --> streams to nodes
-    reports from nodes --> transactions                beats --> expiry --> node down
+    reports from nodes --> transactions                heartbeats --> expiry --> node down
 
 `run` lasts as long as this node is a manager. `close` tells the nodes to reconnect elsewhere, which
 takes less than a heartbeat period, so they are not marked down. The leader handles the nodes of a
@@ -50,7 +50,7 @@ STORE_UNRESPONSIVE_TIMEOUT_S = 10  # then nodes are sent to other managers
 
 
 class NodeDispatcher:
-    """Serves the sessions of nodes on one manager. `others` lists the other managers."""
+    """Serves the sessions of nodes on one manager. `other_managers` lists its peers."""
 
     def __init__(
         self,
@@ -217,6 +217,7 @@ class NodeDispatcher:
         return session
 
     def _list_managers(self) -> ManagerAddresses:
+        """Return the message that lists the addresses of all managers, sorted."""
         nodes = self._store.tables.all(Node)
         return ManagerAddresses(
             addresses=tuple(sorted(node.manager.addr for node in nodes if node.manager is not None))
@@ -225,7 +226,10 @@ class NodeDispatcher:
     # --- the store's commits ----------------------------------------------------------------------
 
     async def _watch_commits(self) -> None:
-        """Watch the store, and pass its changes and new lists of managers on to the sessions."""
+        """Watch the store, and pass its changes and new lists of managers on to the sessions.
+
+        First builds the network states and lets sessions open. Returns when the store closes.
+        """
         with self._store.watch() as commits:
             self._networks = NetworkStates(self._store.tables)
             self._seen_revision = self._store.tables.revision

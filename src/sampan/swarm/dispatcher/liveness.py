@@ -55,7 +55,11 @@ class Liveness:
             self._seen_ns = {key: seen_ns + stall_ns for key, seen_ns in self._seen_ns.items()}
 
     async def _check_nodes(self, period_ns: int) -> None:
-        """Fetch all managers' sessions, and mark nodes as down that had none for too long."""
+        """Fetch all managers' sessions, and mark nodes as down that had none for too long.
+
+        The limit is `MAX_MISSED_HEARTBEATS` periods plus `GRACE_NS`, counted from the first check
+        at the earliest. Nodes that are down or unknown are skipped.
+        """
         requests = [self._fetch_sessions(manager, period_ns) for manager in self._managers()]
         sessions = {
             session for response in await asyncio.gather(*requests) for session in response.items()
@@ -83,7 +87,7 @@ class Liveness:
             return {}
 
     async def _mark_down(self, node: Node) -> None:
-        """Mark the node as down, and log the outcome."""
+        """Mark the node as down and log a warning; a SampanError is only logged."""
         try:
             await self._registrar.mark_down(node.id, node.status.since_ns)
         except SampanError as error:

@@ -192,7 +192,7 @@ class _LogReader:
         return merge_by_time([self._drain(queue) for queue in self._node_queues])
 
     async def _drain(self, queue: _Queue) -> AsyncGenerator[Sequence[TaskLogLine], None]:
-        """Yield batches until all writers finish, collecting errors in `reasons`."""
+        """Yield batches until all writers finish, collecting their messages in `errors`."""
         while queue.writers:
             batch = await queue.get()
             if batch is None:

@@ -89,7 +89,10 @@ class ReportWriter:
                 raise OutOfDate
 
     async def _try_write(self, reports: Sequence[tuple[str, TaskReport]], attempts: int) -> bool:
-        """Store the (node id, report) pairs in one transaction; False if all attempts conflict."""
+        """Store the (node id, report) pairs in one transaction; False if all attempts conflict.
+
+        Stale reports are skipped. The delay after a conflict grows linearly.
+        """
         for attempt in range(attempts):
             changes = [
                 Update(changed)
@@ -107,8 +110,8 @@ class ReportWriter:
     def _apply_report(self, node_id: str, report: TaskReport) -> Task | None:
         """Return the task with the reported status; None if the report is stale or not allowed.
 
-        That includes an unknown task, another node's task, an unchanged status, and a state above
-        REJECTED.
+        That includes an unknown task, another node's task, an unchanged status, an earlier state or
+        timestamp, and a state above REJECTED.
         """
         task = self._store.tables.find(Task, report.task_id)
         status = report.status

@@ -139,6 +139,7 @@ class RemoteDispatcher:
     async def read(
         self, node_id: str, tasks: Sequence[str], options: TaskLogOptions
     ) -> AsyncGenerator[LogLines, None]:
+        """Stream the log batches of a node that has its session with that manager."""
         request = ReadLogsRequest(node_id, tuple(tasks), options)
         async with self._client.stream(self._address, READ_LOGS_PATH, request) as lines:
             async for line in lines:

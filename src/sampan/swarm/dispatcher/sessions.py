@@ -26,7 +26,7 @@ from sampan.swarm.messages import (
 )
 
 BATCH_DELAY_NS = NANOS // 50  # changes within this time are sent together
-MAX_MISSED_HEARTBEATS = 3  # heartbeats
+MAX_MISSED_HEARTBEATS = 3 # then the session expires
 KEEPALIVE_NS = 5 * NANOS
 
 
@@ -103,17 +103,23 @@ class NodeSession:
         self._acked_barrier = max(self._acked_barrier, number)
 
     def has_passed(self, number: int) -> bool:
-        """Return whether the node passed the barrier, is gone, or does not support barriers."""
+        """Return whether the node acknowledged the barrier, is gone, or has no barrier support."""
         return self.ended or self._acked_barrier >= number
 
     def end(self) -> None:
+        """Mark the session as ended, and wake its stream so that it finishes."""
         self.ended = True
         self._wakeup.set()
 
     async def stream(
         self, node: NodeUpdate, managers: ManagerAddresses
     ) -> AsyncGenerator[Down, None]:
-        """Yield the session's messages until it ends. Call it once."""
+        """Yield the session's messages until it ends or `ManagerShutdown` is sent. Call it once.
+
+        Starts with `Welcome`, `node`, `managers` and the complete assignment. Then come queued
+        messages, batched assignment changes, barriers and keepalives. On exit, sets `ended` and
+        `stream_closed`.
+        """
         try:
             yield Welcome(session=self.id, period_ns=self.period_ns)
             yield node

@@ -66,10 +66,10 @@ def check_removal(reachable: Mapping[str, bool], leaving: str) -> None:
 
 
 class EtcdMembership(Protocol):
-    """Leader election and member removal: `EmbeddedEtcdMembers`, or `Election` for an external
-    etcd.
+    """Leader election and member removal, in the embedded or an external etcd.
 
-    `period_s` is the polling interval for `fetch_status`.
+    Implemented by `EmbeddedEtcdMembers` and `Election`. `period_s` is the polling interval for
+    `fetch_status`.
     """
 
     @property

@@ -65,7 +65,10 @@ class NodeTlsFiles(Struct, frozen=True):
 
 
 class MemberSettings(Struct, frozen=True):
-    """The settings of one etcd member. `initial` (name to peer URL) is used at its first start."""
+    """The settings of one etcd member.
+
+    `initial_cluster` (name to peer URL) is for its first start.
+    """
 
     name: str
     data_dir: Path
@@ -136,7 +139,11 @@ def make_arguments(
     force_new_cluster: bool = False,
     version: tuple[int, int] = OLDEST_VERSION,
 ) -> list[str]:
-    """Build the command-line flags for an etcd of this version."""
+    """Build the command-line flags for an etcd of this version.
+
+    A single member gets slower heartbeats and elections. Without `initial_cluster`, the cluster is
+    this member alone. TLS flags are added only with `settings.tls`.
+    """
     initial = settings.initial or {settings.name: settings.peer_url}
     options = {
         "name": settings.name,
@@ -203,7 +210,7 @@ class EtcdProcess:
     async def run(self, *, force_new_cluster: bool = False) -> None:
         """Run etcd and restart it with backoff whenever it exits, until cancelled.
 
-        `force_new_cluster` applies only to the first start. Raises EtcdMissing.
+        Logs each exit. `force_new_cluster` applies only to the first start. Raises EtcdMissing.
         """
         backoff_s = MIN_BACKOFF_S
         loop = asyncio.get_running_loop()

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S = 1.0
 SINGLE_MEMBER_INTERVAL_S = 5.0
-MAX_RETRANSMISSIONS = 4  # retransmissions; the delay starts at 0.2 s and doubles
+MAX_RETRANSMISSIONS = 4 # the delay starts at 0.2 s and doubles
 
 
 class SilentPeers(Collaborator):
@@ -83,7 +83,11 @@ def list_peer_addresses(members: Iterable[EtcdMember]) -> frozenset[tuple[str, i
 def list_dead_connections(
     connections: Iterable[TcpConnection], own_port: int, peers: frozenset[tuple[str, int]]
 ) -> list[TcpConnection]:
-    """Return the connections with members whose data has gone unacknowledged for too long."""
+    """Return the peer connections that have at least `MAX_RETRANSMISSIONS` retransmissions.
+
+    A peer connection comes from a member's host to `own_port`, or goes to a member's address and
+    port.
+    """
     hosts = {host for host, _ in peers}
     return [
         connection

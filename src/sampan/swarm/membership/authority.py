@@ -118,7 +118,7 @@ class NodeCertificateAuthority:
         self._external = external
 
     def authenticate(self, identity: NodeSubject) -> NodeSubject | None:
-        """Return the holder's current identity: a worker if demoted.
+        """Return the certificate holder's current identity, which is a worker's after a demotion.
 
         Returns None if the node was removed or belongs to another cluster.
         """

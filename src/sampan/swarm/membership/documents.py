@@ -62,7 +62,7 @@ class ManagerJoinRequest(MembershipDocument, frozen=True, kw_only=True):
 
 
 class ManagerJoinResponse(MembershipDocument, frozen=True, kw_only=True):
-    """The response to a new manager. `initial` has the other members' peer URLs by name."""
+    """The response to a new manager. `initial` is etcd's initial cluster: peer URLs by name."""
 
     member_id: str
     initial: dict[str, str]

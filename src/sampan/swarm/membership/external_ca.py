@@ -93,7 +93,11 @@ class ExternalSigner(msgspec.Struct, frozen=True):
     async def sign(
         self, urls: Sequence[str], root: str, csr: str, identity: NodeSubject, address: str
     ) -> str:
-        """Return a node's certificate from the first URL that signs it. Raises SigningFailed."""
+        """Return a node's certificate from the first URL that signs it.
+
+        Raises SigningFailed. A certificate with another key, identity or root counts as a failure;
+        each failure is logged.
+        """
         hosts = [identity.node_id, ca.ROLE_UNITS[identity.role], "localhost", "127.0.0.1"]
         names = {"O": identity.cluster_id, "OU": ca.ROLE_UNITS[identity.role]}
         request = {

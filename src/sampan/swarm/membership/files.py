@@ -61,7 +61,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     cluster_id: str = ""
     role: str = ""
     managers: dict[str, str] = {}
-    founded: bool = False  # this node created the store
+    founded: bool = False  # this node initialized the swarm's store
     store_joined: bool = False
     external: bool = False  # the store is in an external etcd
     availability: str = ""
@@ -75,7 +75,7 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     renewed_s: int = 0  # Unix time; a renewed certificate is backdated
     data_keys: tuple[bytes, ...] = ()
     unlock_key: str = ""  # with which the file is encrypted
-    founding: Cluster | None = None  # created by `init`, and not yet in the store
+    founding: Cluster | None = None  # the new cluster of `init`, until it is in the store
 
 
 class _KeyringEnvelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -86,7 +86,9 @@ class _KeyringEnvelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
 class NodeFiles(msgspec.Struct, frozen=True):
     """Reads and writes a member's files. All methods block."""
 
+    # The persistent directory, <data-root>/swarm.
     folder: Path
+    # The runtime directory, <exec-root>/swarm.
     runtime: Path
 
     @property
@@ -167,7 +169,7 @@ class NodeFiles(msgspec.Struct, frozen=True):
         shutil.rmtree(self.backups_dir, ignore_errors=True)
 
     def delete_all(self) -> None:
-        """Delete all files, `state.json` first: without it nothing else counts."""
+        """Delete all files, ignoring errors; `state.json` goes first, which ends the membership."""
         (self.folder / "state.json").unlink(missing_ok=True)
         shutil.rmtree(self.folder, ignore_errors=True)
         shutil.rmtree(self.runtime, ignore_errors=True)

@@ -41,6 +41,7 @@ class Reachability:
             await asyncio.sleep(PING_INTERVAL_S)
 
     async def _ping(self, address: str) -> bool:
+        """Return whether the manager answers a ping without an error."""
         try:
             await self._client.call(address, PING, None)
         except SampanError:  # any error means that it isn't a working manager

@@ -56,7 +56,11 @@ def update_cluster(
 
 
 def is_rotation_requested(cluster: Cluster, spec: SwarmSpec) -> bool:
-    """Return whether a new spec asks for another root, or another way to sign with this one."""
+    """Return whether a new spec asks for another root, or another way to sign with this one.
+
+    That is a changed `ForceRotate`, an unknown signing certificate, or a key for a root that had
+    none.
+    """
     old = cluster.spec.CAConfig
     new = spec.CAConfig
     known_roots = {cluster.ca_certificate, cluster.next_ca_certificate}
@@ -173,7 +177,8 @@ class RootRotation:
     async def _try_to_complete(self) -> None:
         """Make the next root CA the current one once all nodes have certificates from it.
 
-        Also rotates both join tokens.
+        Also rotates both join tokens, and logs the rotation. Does nothing without a next root; a
+        write conflict is ignored.
         """
         cluster = get_cluster(self._store)
         if not cluster.next_ca_certificate:

@@ -28,7 +28,10 @@ class ExchangeServer(Collaborator):
     routes: Sequence[PeerRoute]
 
     async def run(self) -> None:
-        """Serve until cancelled; while the port is taken, try again periodically."""
+        """Serve the routes over mutual TLS on the etcd peer port, until cancelled.
+
+        If the port can't be bound, logs a warning and retries every `RETRY_DELAY_S`.
+        """
         host, port = split_address(get_store_addresses(self.identity.state)[0])
         while True:
             try:

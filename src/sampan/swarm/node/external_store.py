@@ -35,7 +35,7 @@ class ExternalStore:
         self.ownership = PrefixOwnership(self.client, etcd.prefix)
 
     async def ensure_ownership(self, *, is_founder: bool) -> None:
-        """Claim the prefix (`is_founder`) or verify its owner, retrying until etcd responds.
+        """Claim the prefix (`is_initializing`) or verify its owner; retry until etcd responds.
 
         Raises PrefixInUse, PrefixOwnerMismatch or EtcdRejected.
         """

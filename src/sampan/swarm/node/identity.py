@@ -75,7 +75,11 @@ def _derive_store_port(port: int) -> int:
 
 
 def make_member_settings(identity: NodeIdentity) -> MemberSettings:
-    """Build the local etcd member's settings, choosing a free client port."""
+    """Build the local etcd member's settings, choosing a free client port.
+
+    The member joins an existing cluster unless this node created the store. It gets single-member
+    timing if it has joined and knows no other manager.
+    """
     state = identity.state
     peer_listen, peer_advertise = get_store_addresses(state)
     return MemberSettings(

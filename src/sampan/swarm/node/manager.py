@@ -1,11 +1,11 @@
 """Runs this node as a manager: etcd member, replica, peer server and leader components.
 
-    etcd member   founded (init), or joined through another manager, first without a vote
+    etcd member   created (init), or joined through another manager, first without a vote
     store         opened as soon as etcd answers, which without a quorum takes until there is one
     server        listens once the replica is there
     leader        components of the one manager that leads
 
-With an external etcd (`factories.external`), there is no member; see external_store.py. `ready` is
+With `factories.external_etcd`, there is no member; see external_store.py. `ready` is
 set once the store is usable. `run` can be cancelled or killed at any point: a joining manager saves
 `store_joined` only once its member can vote, and every earlier step is idempotent.
 """
@@ -166,7 +166,8 @@ class ManagerRole:
     async def resign(self) -> None:
         """Demote this node and remove its etcd member, if a quorum remains.
 
-        The last manager deletes the swarm from an external etcd, and still raises LastManager.
+        Does nothing unless the store is open and lists this node as a manager. The last manager
+        deletes the swarm from an external etcd, and still raises LastManager.
 
         Raises LastManager, LossOfQuorum, NoQuorum, EtcdUnavailable, OutOfDate.
         """
@@ -269,7 +270,7 @@ class ManagerRole:
         stack.push_async_callback(supervisor.stop)
 
     async def _join_store(self, peer_url: str) -> ManagerJoinResponse:
-        """Request store membership from the managers, and save the data keys that they send."""
+        """Request store membership until a manager responds; save the data keys and unlock key."""
         request = ManagerJoinRequest(
             addr=self._identity.state.advertise,
             peer_url=peer_url,
@@ -286,7 +287,10 @@ class ManagerRole:
     async def _call_with_retries(
         self, method: PeerMethod[RequestBody, Reply], request: RequestBody
     ) -> Reply:
-        """Retry a call to the managers until it succeeds. Raises InvalidArgument."""
+        """Retry a call to the managers until it succeeds, logging each failure.
+
+        Only InvalidArgument is raised.
+        """
         while True:
             try:
                 return await self._caller.call(method, request)
@@ -319,7 +323,12 @@ class ManagerRole:
                 await asyncio.sleep(RETRY_DELAY_S)
 
     async def _serve(self, stack: AsyncExitStack, store: EtcdStore, listener: socket) -> None:
-        """Start the manager's components and its server for other nodes; `stack` stops them."""
+        """Start the manager's components and its server for other nodes; `stack` stops them.
+
+        Those are leadership, reachability, autolock and the factory's services, and with an
+        embedded etcd also backups and the dead-peer monitor. With several managers, restarts a
+        single-member etcd with cluster timing.
+        """
         identity = self._identity
         assert identity.keyring is not None
         node_id = identity.state.node_id

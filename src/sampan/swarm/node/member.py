@@ -154,7 +154,7 @@ class MemberRole:
         state = self._identity.state
         host = LOOPBACK_BY_WILDCARD.get(state.listen_host, state.listen_host)
         local_address = join_address(host, state.listen_port)
-        # The saved list may name only former managers, who can't report their own demotion.
+        # The saved list may name only previous managers, who can't report their own demotion.
         stored = self._read_stored_managers()
         if list(stored) == [state.node_id]:
             return [local_address]
@@ -176,7 +176,7 @@ class MemberRole:
         store = self.manager.store if self.manager and self.manager.is_alone else None
         revision = store.tables.revision if store else 0
         if revision and revision == self._synced_revision and datetime.now(UTC) < self._renew_at:
-            return  # it would ask itself, and nothing has changed
+            return  # it would poll itself, and nothing has changed
         self._membership_caller.managers.replace(self._list_managers_to_poll())
         try:
             membership = await self._membership_caller.call(MEMBERSHIP, None)
@@ -222,7 +222,10 @@ class MemberRole:
         return by_old_root or datetime.now(UTC) >= self._renew_at
 
     async def _renew_certificate(self) -> None:
-        """Get and store a certificate for a new key, reload TLS, and schedule the next renewal."""
+        """Get and store a certificate for a new key, reload TLS, and schedule the next renewal.
+
+        The certificate is backdated; the keyring also gets the returned roots and the renewal time.
+        """
         keyring = self._keyring
         state = self._identity.state
         key = ca.generate_key().decode()

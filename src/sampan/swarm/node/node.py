@@ -352,7 +352,7 @@ class SwarmNode:
     async def _create_swarm(
         self, cluster: Cluster, node_addresses: NodeAddresses, availability: str
     ) -> str:
-        """Found the swarm with this node as its first manager, and return the node's id.
+        """Create the swarm with this node as its first manager, and return the node's id.
 
         Deletes the membership files on failure or cancellation.
         """

@@ -98,7 +98,10 @@ def parse_remotes(request: JoinRequest) -> tuple[str, ...]:
 def make_join_state(
     request: JoinRequest, remotes: tuple[str, ...], node_addresses: NodeAddresses
 ) -> MemberState:
-    """Return the state of a node that is about to join, with a new key. Raises InvalidArgument."""
+    """Return the state of a node that is about to join, with a new key.
+
+    The remotes serve as its known managers. Raises InvalidArgument for an invalid availability.
+    """
     pending = PendingJoin(
         remotes=remotes,
         token=request.JoinToken,

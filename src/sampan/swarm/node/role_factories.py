@@ -24,7 +24,7 @@ class ManagerContext(Struct, frozen=True):
     node_id: str
     store: Store
     client: PeerClient
-    is_store_silent: Callable[[], bool]  # its etcd doesn't answer at all
+    is_store_silent: Callable[[], bool]  # its etcd doesn't respond
 
 
 class ManagerServices(Struct, frozen=True):
@@ -35,7 +35,7 @@ class ManagerServices(Struct, frozen=True):
 
 
 class AgentContext(Struct, frozen=True):
-    """The inputs of an agent. The managers of `caller` are kept current; `folder` is its own."""
+    """The inputs of an agent. The managers of `caller` are kept current; it owns `directory`."""
 
     node_id: str
     caller: ManagerCaller
@@ -49,7 +49,7 @@ class RoleFactories(Struct, frozen=True):
     """Factories that are called each time the node assumes a role.
 
     `leave` removes the swarm's containers and networks from this node, and is idempotent.
-    `exchange` has the routes that every member serves, including workers. `external` is the etcd to
+    `exchange_routes` are served by every member, including workers. `external_etcd` is the etcd to
     use instead of an embedded one.
     """
 

@@ -36,7 +36,7 @@ class Autoscaler(Reconciler[str]):
         return (service.id for service in self.tables.all(Service) if find_scaling(service.spec))
 
     def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
-        """Return the id of the service to plan again, if the event changed it or its load."""
+        """Return the id of an autoscaling service that changed, or of one whose task's load did."""
         item = event.item
         old = event.old
         if isinstance(item, Service) and event.action != StoreAction.REMOVED:
@@ -49,6 +49,7 @@ class Autoscaler(Reconciler[str]):
         """Plan the metering of the service's tasks, and the replicas that their load calls for.
 
         Requeues the key after SAMPLE_INTERVAL_NS. Does nothing if the service does not autoscale.
+        The replicas don't change while an update is running or paused.
         """
         service = self.tables.find(Service, key)
         scaling = find_scaling(service.spec) if service else None

@@ -41,7 +41,10 @@ class Jobs(Reconciler[str]):
         return (service.id for service in self.tables.all(Service) if is_job(service))
 
     def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
-        """Return the ids of the jobs to plan now; when a task ends, plan its job later."""
+        """Return the id of a changed job, or of all global jobs if a node's placement changed.
+
+        When a job's task has ended, requeues its job after `DEBOUNCE_NS` instead.
+        """
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED or not is_job(item) else (item.id,)

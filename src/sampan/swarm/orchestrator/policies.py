@@ -72,6 +72,7 @@ class Rollout(Struct, frozen=True):
 
 
 def get_mode(spec: ServiceSpec) -> Mode:
+    """Return the spec's mode; REPLICATED if none is set."""
     mode = spec.Mode
     if mode.Global is not None:
         return Mode.GLOBAL
@@ -107,6 +108,7 @@ def get_job_counts(spec: ServiceSpec) -> tuple[int, int]:
 
 
 def get_restart_policy(spec: TaskSpec) -> TaskRestartPolicy:
+    """Return the task's restart policy, with the defaults for unset fields."""
     policy = spec.RestartPolicy
     if policy is None:
         return TaskRestartPolicy()
@@ -160,6 +162,7 @@ def get_endpoint_mode(spec: ServiceSpec) -> str:
 
 
 def is_ingress(port: PortConfig) -> bool:
+    """Return whether the port's publish mode is ingress, which is the default."""
     return (port.PublishMode or INGRESS) == INGRESS
 
 
