@@ -1,4 +1,4 @@
-"""Forwards our signals to a container's process, and our window's size to its terminal.
+"""Forward signals to a container's process, and the window size to its terminal.
 
 It uses `_signal`, because `signal` builds enumerations, which takes longer than loading all the
 rest of `run`.

@@ -57,7 +57,10 @@ _EQUIVALENT_COMMANDS = {
 
 
 def _format_flag_help(flag: Flag) -> str:
-    """Return a flag's help text, followed by its default unless that is empty, false or zero."""
+    """Return a flag's help text, followed by its default unless that is empty, false or zero.
+
+    `shown_default` takes precedence over the real default. The default of a string flag is quoted.
+    """
     if flag.shown_default:
         return f"{flag.text} (default {flag.shown_default})"
     if flag.default in (None, "", False, 0):

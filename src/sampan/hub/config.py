@@ -80,7 +80,7 @@ class HubConfig(Struct, frozen=True, kw_only=True):
     sign_up: str = OPEN  # sign-up policy: see accounts/signup.py
     logins: str = ""  # mail server, OIDC, LDAP: a TOML file; ROOT/logins.toml, if it exists
     sign_ups_per_hour: int = 10  # per client address; 0: unlimited
-    account_quota: int = 0  # bytes that an account may keep; 0: unlimited
+    account_quota: int = 0  # storage per account, in bytes; 0: unlimited
     organisation_quota: int = 0  # the same for organisations
     private_repositories_per_account: int | None = None  # also per organisation; None: unlimited
     private_by_default: bool = False  # for pushed repositories; overrides the owner's setting
@@ -223,6 +223,7 @@ def make_parser(
 
 
 def make_hub_parser() -> argparse.ArgumentParser:
+    """Build the parser for running the hub; options that take a value default to None."""
     parser = make_parser("sampan hub", DESCRIPTION, "sampan hub [COMMAND] --root DIR [OPTIONS]")
     add = parser.add_argument
     add_storage_flags(parser)
@@ -347,7 +348,11 @@ def add_storage_flags(parser: argparse.ArgumentParser, *, has_blobs: bool = True
 
 
 def build_config(args: argparse.Namespace) -> HubConfig:
-    """Make the configuration from parsed flags and defaults. Raises BadHubUsage."""
+    """Make the validated configuration from parsed flags.
+
+    Raises BadHubUsage. Flags that are None or are not HubConfig fields are ignored, and lists
+    become tuples.
+    """
     names = set(HubConfig.__struct_fields__)
     values = {key: value for key, value in vars(args).items() if key in names}
     values = {

@@ -73,7 +73,7 @@ class Paging(Struct, frozen=True):
 
     @property
     def window(self) -> LimitOffset:
-        """The arguments with which a function that lists rows returns this page."""
+        """The `limit` and `offset` keyword arguments that select this page."""
         return {"limit": self.size, "offset": self.offset}
 
     def with_count(self, count: int) -> "Paging":
@@ -112,7 +112,7 @@ class HubRequest:
         self.after_commit: Callable[[], None] | None = None  # called on the event loop
 
     def get_path_param(self, name: str) -> str:
-        """Return a route variable, decoding `~` as the slash in a repository name."""
+        """Return a path parameter, with each `~` decoded as a slash (for repository names)."""
         return self.request.match_info[name].replace("~", "/")
 
     def query(self, name: str, default: str = "") -> str:
@@ -177,7 +177,7 @@ class HubRequest:
         return self.require_membership(connection, as_owner=True)[0]
 
     def require_namespace_owner(self, connection: Connection, variable: str) -> str:
-        """Return the namespace in the route variable if the caller owns it.
+        """Return the namespace in the path parameter if the caller owns it.
 
         Raises Unauthenticated or Denied.
         """

@@ -109,7 +109,10 @@ class LoginProviders:
                 )
 
     async def check_inactive_users(self, workers: Workers, oidc: OidcSettings) -> None:
-        """Revalidate inactive users with the OpenID provider, and suspend those overdue."""
+        """Revalidate inactive users with the OpenID provider, and suspend those overdue.
+
+        Also emails a warning to users who are close to suspension, if email is configured.
+        """
         await self._make_revalidator(oidc).revalidate()
         await self._suspend_inactive(workers, OIDC, oidc.again_days)
 

@@ -131,7 +131,7 @@ def serve_under_prefix(
 
 
 def make_middleware(path: str) -> "Callable[..., Awaitable[web.StreamResponse]]":
-    """Make a middleware that shows handlers each path as if the hub were at the host's root."""
+    """Make a middleware that strips the prefix `path` from requests below it."""
 
     @web.middleware
     async def strip_path_prefix(request: web.Request, handler: Handler) -> web.StreamResponse:

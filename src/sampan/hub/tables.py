@@ -35,7 +35,10 @@ ROOT_LAYOUT = RootLayout(
 
 
 def open_database(config: HubConfig, workers: Workers) -> HubDatabase:
-    """Restrict the root's permissions, then connect to the database and migrate it. Blocks."""
+    """Restrict the root's permissions, then connect to the database and migrate it.
+
+    Blocks. Closes the database if the migration fails. Raises NewerSchema or DatabaseUnavailable.
+    """
     make_root_private(config.root, ROOT_LAYOUT)
     database = HubDatabase(config.database, workers)
     try:

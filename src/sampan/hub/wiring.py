@@ -232,6 +232,10 @@ class Hub:
     def _make_registry_services(
         self, database: HubDatabase, storage: StorageDriver, workers: Workers
     ) -> RegistryServices:
+        """Build the registry's services; a shared S3 hub also shares upload chunks in the bucket.
+
+        Logs a warning if the hub has no accounts.
+        """
         config = self._config
         staging = get_staging_directory(self._config)
         sweep = SweepLock(config.root / "sweep.lock", database)
@@ -274,7 +278,10 @@ class Hub:
         )
 
     def _run_maintenance(self) -> GarbageCounts:
-        """Prune the audit log, apply retention rules, then collect garbage."""
+        """Prune the audit log, apply retention rules, then collect garbage.
+
+        An audit age of 0 skips the pruning. Blocks.
+        """
         if age_s := self._config.audit_age_s:
             before_ns = time.time_ns() - age_s * 10**9
             self._registry.database.write_now(prune, before_ns)
@@ -284,7 +291,8 @@ class Hub:
     async def _run_periodic_maintenance(self) -> None:
         """Run `_run_maintenance` periodically, unless the interval is 0.
 
-        The first delay is random so that collections do not pile up after restarts.
+        The first delay is a random 10% to 100% of the interval, so that collections do not pile up
+        after restarts.
         """
         interval_s = self._config.gc_interval_s
         if not interval_s:

@@ -26,7 +26,9 @@ _MODES = {
 def make_service_spec(client: Client, flags: Flags, args: list[str]) -> Document:
     """Return the spec for `service create`'s flags, image and command.
 
-    Looks up secrets and configs on the engine. Raises Exit for invalid or conflicting flags.
+    Reads the --env-file files, and looks up secrets and configs on the engine. The endpoint mode
+    defaults to "vip", and a job's restart condition to on-failure. Raises Exit for invalid or
+    conflicting flags.
     """
     spec: Document = {
         "Name": flags.get_text("name"),

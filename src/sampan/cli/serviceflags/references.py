@@ -16,9 +16,11 @@ from sampan.lib.jsontext import decode
 
 
 def resolve_files(client: Client, kind: str, requested: list[Document]) -> list[Document]:
-    """Look up secrets or configs by name, and return references with their IDs.
+    """Look up secrets or configs by name, and return API references in the requested order.
 
-    Raises Exit for an unknown name or a duplicate target.
+    `kind` is "secret" or "config"; for "secret", a reference has `File`, `SecretID` and
+    `SecretName`. Sends no request for an empty list. Raises Exit for an unknown name or a duplicate
+    target.
     """
     if not requested:
         return []

@@ -85,7 +85,12 @@ def _copy_given_flags(document: Document, flags: Flags, table: dict[str, str], *
 
 
 def apply_shared_flags(spec: Document, flags: Flags) -> None:
-    """Write the shared flags into `spec`. Raises Exit for flags that contradict each other."""
+    """Write the given shared flags into `spec`, except the replica and capability flags.
+
+    --log-driver resets the log options. An update or rollback flag fills in that policy's missing
+    fields from DEFAULT_UPDATE_POLICY. Raises InvalidArgument for invalid or conflicting health
+    check flags.
+    """
     container = ensure_object(spec, "TaskTemplate", "ContainerSpec")
     _copy_given_flags(container, flags, _CONTAINER_FIELDS)
     if flags.is_set("entrypoint"):
@@ -154,6 +159,7 @@ def _update_port_label(
     """Remove the `changing` ports from a label's list in `spec`, then add the `labelled` ones.
 
     A changed list is written sorted, as "53/udp,80/tcp"; the label is deleted if it becomes empty.
+    The protocol defaults to tcp.
     """
 
     def format_port(port: Document) -> str:
@@ -175,8 +181,9 @@ def _update_port_label(
 def _set_health(container: Document, flags: Flags) -> None:
     """Merge the health check flags into the current check.
 
-    An empty or zero value unsets. Disabling the check, or enabling a disabled one, replaces it
-    instead. Raises InvalidArgument for a negative value or a conflict with --no-healthcheck.
+    An empty or zero value unsets the field. Disabling the check, or enabling a disabled one,
+    replaces it instead. Raises InvalidArgument for a negative value or a conflict with
+    --no-healthcheck.
     """
     current = container.get("Healthcheck") or {}
     for name, key in {"health-cmd": "Test", **NUMERIC_HEALTH_FIELDS}.items():

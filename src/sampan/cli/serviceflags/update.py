@@ -27,7 +27,12 @@ _DNS_FIELDS = {"dns": "Nameservers", "dns-search": "Search", "dns-option": "Opti
 
 
 def update_spec(client: Client, spec: Document, flags: Flags) -> None:
-    """Apply the flags of `service update` to a service's spec, in place. Raises Exit."""
+    """Apply the flags of `service update` to a service's spec, in place.
+
+    --force increments `ForceUpdate`. Looks up networks and added secrets and configs on the engine.
+    Raises Exit for an unknown secret or config, a duplicate, or a flag that the service's mode does
+    not allow.
+    """
     apply_shared_flags(spec, flags)
     task = spec["TaskTemplate"]
     container = task["ContainerSpec"]
@@ -141,7 +146,10 @@ def _make_address_key(text: str) -> tuple[int, int, str]:
 def _update_by_name(
     owner: Document, key: str, flags: Flags, stem: str, name_of: Callable[[Any], object]
 ) -> None:
-    """Apply `--STEM-add` and `--STEM-rm` to `owner[key]`, replacing items with the same name."""
+    """Apply `--STEM-add` and `--STEM-rm` to the list `owner[key]`; do nothing without either flag.
+
+    An added item replaces the item with the same name at its position; other items are appended.
+    """
     if _is_changed(flags, stem):
         removed = flags.get_list(f"{stem}-rm")
         remaining = [entry for entry in owner.get(key) or () if name_of(entry) not in removed]

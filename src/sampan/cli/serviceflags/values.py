@@ -28,7 +28,11 @@ def _parse_pairs(text: str) -> list[tuple[str, str]]:
 
 
 def parse_ports(text: str) -> list[Document]:
-    """Parse one `--publish` into ports; a range gives several. A host IP address is rejected."""
+    """Parse one `--publish` into ports; a range gives several.
+
+    The short syntax uses ingress mode, and omits `PublishedPort` if no host port is given. Raises
+    ValueError for a malformed value or a host IP address.
+    """
     if "=" in text:
         return [_parse_long_port(text)]
     from sampan.cli.runflags.ports import parse_published
@@ -132,7 +136,8 @@ def parse_file_reference(text: str) -> Document:
     """Parse a secret's or config's name, or `source=..,target=..,uid=..,gid=..,mode=0400`.
 
     Returns a dict with these five keys. The target defaults to the source, the owner to "0" and the
-    mode to 0444.
+    mode to 0444. `src` and `dst` are aliases. Raises ValueError for an unknown key, an invalid mode
+    or a missing source.
     """
     reference: Document = {
         "source": "",
@@ -176,7 +181,7 @@ def _parse_mode(text: str) -> int:
 
 
 def parse_preference(text: str) -> Document:
-    """Parse a placement preference such as `spread=node.labels.x`."""
+    """Parse `spread=LABEL` to `{"Spread": {"SpreadDescriptor": LABEL}}`; reject anything else."""
     pairs = _parse_pairs(text)
     if len(pairs) != 1:
         raise ValueError("each flag takes one placement preference")

@@ -81,7 +81,10 @@ def renew(connection: Connection, link: OneTimeLink) -> str:
 
 
 def _make_inviter_columns() -> dict[str, str]:
-    """Return the caller's name ("" for a command) and access token id, as link columns."""
+    """Return the link columns `inviter` and `stamp` for the current actor.
+
+    These hold the actor's name ("" for a CLI command) and its access token's ID without dashes.
+    """
     actor = get_actor()
     return {"inviter": actor.name, "stamp": actor.token_id.replace("-", "")}
 

@@ -64,6 +64,7 @@ def find_scope(limits: Iterable[RepositoryLimit], path: str) -> TokenScope:
 
 
 def find_widest_scope(limits: Iterable[RepositoryLimit]) -> TokenScope:
+    """Return the widest scope among the limits. Raises ValueError if there are none."""
     return max((limit.scope for limit in limits), key=list(TokenScope).index)
 
 

@@ -1,4 +1,4 @@
-"""One-time links that expire: the secret is in the URL, its fingerprint in the database.
+"""One-time links that expire: the secret is in the URL, its SHA-256 hash in the database.
 
     confirm      confirms an account's email address              3 days
     password     sets a new password                               1 hour
@@ -32,6 +32,7 @@ class OneTimeLink(Struct, frozen=True):
     id: str
     kind: str
     account_id: int | None
+    # The account's security stamp at creation; for an invitation, the inviter's access token ID.
     stamp: str
     email: str
     organisation_id: int | None
@@ -65,7 +66,7 @@ def renew(connection: Connection, link: OneTimeLink, **values: object) -> str:
 
 
 def _make_secret_columns(secret: str, kind: str) -> dict[str, object]:
-    """Return the columns of a link whose secret is valid from now on."""
+    """Return the columns `fingerprint`, `created_ns` (now) and `expires_ns` (from TTL_S)."""
     now = time.time_ns()
     expires_ns = now + TTL_S[kind] * 10**9
     return {"fingerprint": hash_secret(secret), "created_ns": now, "expires_ns": expires_ns}
@@ -136,7 +137,10 @@ def is_confirmed(connection: Connection, account: Account) -> bool:
 
 
 def reset_password(connection: Connection, secret: str, password_hash: str) -> Account:
-    """Consume a password link, set the password, and return the account. Raises LinkExpired."""
+    """Consume a password link and set the password, which ends the account's sessions.
+
+    Returns the account as it was before the change. Raises LinkExpired.
+    """
     account = get_account(connection, PASSWORD, secret)
     remove(connection, PASSWORD, secret)
     set_password(connection, account.id, password_hash)

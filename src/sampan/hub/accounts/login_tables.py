@@ -64,7 +64,7 @@ outside_logins = Table(
     Column("seen_ns", BigInteger, nullable=False),  # when the provider last confirmed the user
     Column("is_gone", Boolean, nullable=False, server_default=false()),  # the account is suspended
     Column("is_warned", Boolean, nullable=False, server_default=false()),  # warning email was sent
-    Column("refresh_token", Text),  # sealed; see sso/oidc_refresh.py
+    Column("refresh_token", Text),  # encrypted; see sso/oidc_refresh.py
     UniqueConstraint("provider", "account_id"),
     Index("outside_logins_by_account", "account_id"),
 )
@@ -76,7 +76,7 @@ login_links = Table(
     Column("fingerprint", String(64), nullable=False, unique=True),
     Column("kind", String(16), nullable=False),
     make_foreign_key("account_id", "accounts.id", nullable=True),
-    # The account's stamp at creation. For an invitation, the inviter's access token ID, if any.
+    # The account's security stamp at creation. For an invitation, the inviter's token ID, if any.
     Column("stamp", String(32), nullable=False, server_default=""),
     Column("email", String(255), nullable=False, server_default=""),
     make_foreign_key("organisation_id", "organisations.id", nullable=True),

@@ -135,7 +135,7 @@ class Authenticator(Collaborator, kw_only=True):
         return Principal(account)
 
     def _audit_failure(self, name: str, address: str) -> None:
-        """Write a failed login, with its client's address, to the audit log."""
+        """Audit a failed login with the client's address; an empty name is logged as "?"."""
         action = "user.login.failed"
         actor = AuditActor(address)
         self.database.write_now(audit_action, action, name or "?", by=actor)

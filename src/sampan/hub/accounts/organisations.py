@@ -84,7 +84,8 @@ def create(
 ) -> Organisation:
     """Create an organisation with `owner` as its first member and the hub's default visibility.
 
-    `full_name` is truncated to 100 characters. Raises InvalidField, NamespaceTaken.
+    Writes an audit entry. `full_name` is truncated to 100 characters. Raises InvalidField,
+    NamespaceTaken.
     """
     namespace_id = create_namespace(connection, name, ORGANISATION)
     connection.execute(
@@ -150,7 +151,10 @@ def list_organisations(connection: Connection) -> list[Organisation]:
 def edit(
     connection: Connection, organisation_id: int, *, full_name: str, private_by_default: bool
 ) -> None:
-    """Set the default visibility and the full name, stripped and truncated to 100 characters."""
+    """Set the default visibility and the full name, and write an audit entry.
+
+    The full name is stripped and truncated to 100 characters.
+    """
     connection.execute(
         update(organisations)
         .filter_by(id=organisation_id)

@@ -1,6 +1,6 @@
 """The authorization policy: what a caller may do with a repository.
 
-Pure. `AccessContext` holds the facts about one caller and one repository, `find_level` turns them
+Pure. `AccessContext` holds the inputs for one caller and one repository, `find_level` turns them
 into the highest level that any of them gives, `decide` compares that with what a right needs.
 
     level   what it allows                                     who has it
@@ -84,7 +84,7 @@ REQUIRED_LEVEL = {
 
 
 class AccessContext(Struct, frozen=True):
-    """The facts about one caller and one repository.
+    """The inputs of an authorization decision for one caller and one repository.
 
     `owner`: the namespace is the caller's own account. `org_role`: the caller's role in the
     organisation that owns the namespace. `granted`: the highest role from being a collaborator and
@@ -113,7 +113,10 @@ class AccessDecision(Struct, frozen=True):
 
 
 def find_level(context: AccessContext) -> tuple[Level, str]:
-    """Return the caller's highest level on the repository, and the reason for it."""
+    """Return the caller's highest level on the repository, and the reason for it.
+
+    Roles count only if the caller is signed in. The level is capped by the access token's scope.
+    """
     levels = [(Level.NONE, "no role here")]
     if context.exists and not context.private:
         levels.append((Level.READ, "public repository"))

@@ -125,7 +125,7 @@ def get_repository(connection: Connection, repository_id: int) -> HubRepository:
 def read_access_context(
     connection: Connection, caller: Principal, namespace: str, name: str
 ) -> tuple[HubRepository | None, AccessContext]:
-    """Return the repository, if it exists, and the facts that decide the caller's rights on it.
+    """Return the repository, if it exists, and the caller's access context for it.
 
     Previous names are resolved, and a missing repository counts as private. An account that is
     disabled, or fails the organisation's two-factor requirement, has no roles. An administrator
@@ -206,7 +206,11 @@ def _find_granted_role(connection: Connection, repository_id: int, account_id: i
 
 
 def match_visible(caller: Principal) -> ColumnElement[bool]:
-    """Return a condition on `repositories`: the caller may read the repository."""
+    """Return a condition on `repositories`: the caller may read the repository.
+
+    Public repositories always match. A private one must also match the token's limits, if it has
+    any.
+    """
     if not caller.limits:
         return _match_visible_ignoring_limits(caller)
     owner = namespaces.alias()
@@ -219,7 +223,11 @@ def match_visible(caller: Principal) -> ColumnElement[bool]:
 
 
 def _match_visible_ignoring_limits(caller: Principal) -> ColumnElement[bool]:
-    """Build the SQL condition for the repositories a caller sees, ignoring token limits."""
+    """Build the SQL condition for the repositories a caller sees, ignoring token limits.
+
+    An anonymous or disabled caller and a public-read token see only public repositories, and an
+    administrator sees all. Other accounts also see their own and those shared with them.
+    """
     public = repositories.c.is_private == false()
     account = caller.account
     if account is None or not account.is_active or caller.scope is TokenScope.PUBLIC_READ:

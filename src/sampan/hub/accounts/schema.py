@@ -10,8 +10,8 @@ Tables for email links, two-factor authentication and single sign-on are in logi
 
 An account's or organisation's id is its namespace's id: both share one set of names and own
 repositories. Secrets are stored only as hashes: passwords by argon2, tokens and sessions by
-SHA-256. `stamp` is random and renewed with the password: tokens signed with an older stamp are
-invalid.
+SHA-256. `stamp` is a random security stamp that is renewed with the password: tokens signed with an
+older stamp are invalid.
 """
 
 from sqlalchemy import (

@@ -1,8 +1,8 @@
-"""Browser sessions: a random id in a cookie, its fingerprint in the database.
+"""Browser sessions: a random id in a cookie, its SHA-256 hash in the database.
 
-A session expires after two weeks, at logout, or when the account's stamp changes (new password,
-disabled account). The CSRF token is derived from the session ID, so it needs no storage and expires
-with the session.
+A session expires after two weeks, at logout, or when the account's security stamp changes (new
+password, disabled account). The CSRF token is derived from the session ID, so it needs no storage
+and expires with the session.
 """
 
 import hashlib
@@ -63,7 +63,7 @@ def close_sso_session(connection: Connection, sso_session: str) -> None:
 
 
 def derive_csrf_token(session_id: str) -> str:
-    """Derive the session's CSRF token."""
+    """Return the session's CSRF token: a hex HMAC-SHA256 that is keyed with the session ID."""
     return hmac.new(session_id.encode(), b"form token", hashlib.sha256).hexdigest()
 
 

@@ -5,7 +5,7 @@
 Four kinds, with different audiences so that they are not interchangeable:
 
     registry   for /v2/ blobs and manifests; carries an access list; 5 minutes, or longer where
-               the account's rights are checked again on each request (`anew`)
+               the account's rights are checked again on each request
     api        for the hub's HTTP API; carries the account and its scope; a day
     refresh    to get registry tokens without the password; a month; issued on request
     ticket     proves a correct password while a two-factor code is pending; ten minutes
@@ -57,6 +57,7 @@ class Claims(Struct, frozen=True):
 
     subject: str
     scope: str | None = None
+    # The account's security stamp, in API and refresh tokens followed by ":TOKEN_ID".
     stamp: str = ""
     grants: tuple[Grant, ...] = ()
     # Whether permissions are checked again on every request.
@@ -83,7 +84,11 @@ class Signer:
         ttl_s: int = REGISTRY_TOKEN_TTL_S,
         token_id: str = "",
     ) -> str:
-        """Sign a token for the registry; a long-lived one has its rights checked at each use."""
+        """Sign a token for the registry `service` that carries `grants` as its access list.
+
+        If `ttl_s` exceeds REGISTRY_TOKEN_TTL_S, the token is marked to have its rights checked at
+        each use.
+        """
         access = [
             {"type": grant.type, "name": grant.name, "actions": list(grant.actions)}
             for grant in grants
@@ -123,6 +128,7 @@ class Signer:
     def _sign(
         self, subject: str, audience: str, ttl_s: int, extra_claims: Mapping[str, Any]
     ) -> str:
+        """Sign a JWT with the standard claims, a random `jti`, and `nbf` backdated by LEEWAY_S."""
         now = int(self._clock())
         claims = {
             "iss": ISSUER,

@@ -26,7 +26,7 @@ SIGN_UP_POLICIES = (OPEN, APPROVAL, CLOSED)
 
 
 class TooManySignUps(TooManyAttempts):
-    """HTTP 429."""
+    """The sign-up rate limit was exceeded (HTTP 429)."""
 
     def __init__(self, *, wait_s: float) -> None:
         super().__init__(wait_s=wait_s, reason="too many new accounts from your address")

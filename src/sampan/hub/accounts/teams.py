@@ -21,6 +21,7 @@ class Team(Struct, frozen=True):
     organisation_id: int
     name: str
     description: str
+    # The number of members.
     members: int
 
 
@@ -155,7 +156,7 @@ def remove_member(connection: Connection, team: Team, account: Account) -> None:
 
 
 def list_roles_of_team(connection: Connection, team: Team) -> list[RepositoryRole]:
-    """List the team's role on each repository, by the repository's name."""
+    """List the team's role on each repository, sorted by the repository's name."""
     rows = connection.execute(
         select(repositories.c.name, team_roles.c.role)
         .join(repositories, repositories.c.id == team_roles.c.repository_id)
@@ -166,7 +167,7 @@ def list_roles_of_team(connection: Connection, team: Team) -> list[RepositoryRol
 
 
 def list_team_roles(connection: Connection, repository_id: int) -> list[RepositoryRole]:
-    """List each team's role on the repository, by the team's name."""
+    """List each team's role on the repository, sorted by the team's name."""
     rows = connection.execute(
         select(teams.c.name, team_roles.c.role)
         .join(teams, teams.c.id == team_roles.c.team_id)

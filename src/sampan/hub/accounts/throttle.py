@@ -38,7 +38,10 @@ class HourlyLimiter:
         self._lock = threading.Lock()
 
     def acquire(self, key: str) -> float:
-        """Count one event and return 0; over the limit, return the seconds to wait instead."""
+        """Count one event and return 0; over the limit, return the seconds to wait instead.
+
+        The hour is a sliding window. Evicts the least recently used keys beyond MAX_KEYS.
+        """
         if not self._limit:
             return 0.0
         now = self._clock()
@@ -56,7 +59,7 @@ class HourlyLimiter:
 
 
 class TooManyAttempts(Denied):
-    """HTTP 429."""
+    """A rate limit was exceeded (HTTP 429). `wait_s` is rounded up to whole seconds, at least 1."""
 
     def __init__(self, *, wait_s: float, reason: str = "too many failed logins") -> None:
         self.wait_s = max(1, int(wait_s + 0.999))

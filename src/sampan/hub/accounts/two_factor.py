@@ -172,6 +172,7 @@ class TwoFactorCodes:
 
 
 def make_totp(secret: str) -> TOTP:
+    """Return the TOTP generator for a base32 secret: SHA-1, six digits, 30-second steps."""
     return TOTP(base64.b32decode(secret), DIGITS, SHA1(), STEP_S)  # noqa: S303 - RFC 6238's, as apps have it
 
 

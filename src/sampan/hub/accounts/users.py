@@ -45,6 +45,7 @@ class Account(Struct, frozen=True):
     is_admin: bool
     is_active: bool
     private_by_default: bool
+    # A random security stamp. Changing it revokes the account's sessions and signed tokens.
     stamp: str
     password_hash: str | None
     created_ns: int
@@ -89,7 +90,10 @@ class Principal(Struct, frozen=True):
 
     @property
     def stamp(self) -> str:
-        """Return the account's stamp and token id, by which signed tokens are revoked."""
+        """Return "SECURITY_STAMP:TOKEN_ID", by which signed tokens are revoked.
+
+        Either part may be empty.
+        """
         return f"{self.account.stamp if self.account else ''}:{self.token_id}"
 
     @property
@@ -128,7 +132,7 @@ class UserNotFound(NotFound):
 
 
 def make_stamp() -> str:
-    """Generate an account's random stamp; changing it revokes its signed tokens."""
+    """Generate an account's security stamp: 16 random hex digits."""
     return secrets.token_hex(8)
 
 

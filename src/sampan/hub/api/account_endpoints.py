@@ -193,7 +193,8 @@ def get_token(call: ApiCall, connection: Connection) -> Json:
 def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
     """Rename, enable or disable the caller's token, and describe it.
 
-    Requires the admin scope. Disabling also disables the tokens that it created.
+    Requires the admin scope. Disabling also disables the tokens that it created. A caller that uses
+    an access token cannot enable a token with a later expiry (ScopeExceeded).
     """
     access_tokens.edit(
         connection,

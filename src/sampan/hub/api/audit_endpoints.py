@@ -17,7 +17,8 @@ _GROUP_LABELS = {
 def list_logs(call: ApiCall, connection: Connection) -> Json:
     """Return one page of the namespace's entries, newest first, as `{"logs": [...]}`.
 
-    Filters by the query parameters `action`, `name`, `actor`, `from` and `to`.
+    Filters by the query parameters `action`, `name`, `actor`, `from` and `to`. Owners only. The
+    page size defaults to PAGE_SIZE.
     """
     audit_filter = AuditFilter(
         namespace=call.require_namespace_owner(connection, "account"),

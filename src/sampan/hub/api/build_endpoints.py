@@ -45,6 +45,7 @@ class _BuildRequest(msgspec.Struct, frozen=True):
 
 
 def _describe_build(build: AutomatedBuild) -> Json:
+    """Describe a build for the API, with its trigger as `cause` and formatted times."""
     return {
         "id": build.id,
         "state": build.state,
@@ -85,9 +86,10 @@ def get_source(call: ApiCall, connection: Connection) -> Json:
 
 
 def set_source(call: ApiCall, connection: Connection, given: _Source) -> Json:
-    """Link a source or update the given settings, and return all settings.
+    """Link a source or update the given settings, and return all settings as `get_source` does.
 
-    Raises SourceNotLinked.
+    `build_settings` and `envvars` replace the stored rules and build arguments. Raises
+    SourceNotLinked if no source is linked and `source_url` is empty.
     """
     visible = call.require_right(connection)
     automation = call.services.automation

@@ -111,7 +111,8 @@ def make_json_response(body: Any, status: int = 200) -> web.Response:
 def make_error_response(error: SampanError) -> web.Response:
     """Convert the error to a `{"detail", "message"}` response with the matching status.
 
-    Adds Retry-After for TooManyAttempts, and WWW-Authenticate for a 401.
+    Both fields hold the same text. Adds Retry-After for TooManyAttempts, and WWW-Authenticate for a
+    401.
     """
     status = get_error_status(error)[0]
     text = describe_error(error)

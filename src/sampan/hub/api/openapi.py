@@ -36,7 +36,7 @@ class _Page(Struct):
 
 
 def build_document(endpoints: Iterable[ApiRoute], *, version: str, server: str) -> dict[str, Any]:
-    """Build the OpenAPI document for the routes."""
+    """Build the OpenAPI 3.0.3 document, with optional Bearer or Basic authentication."""
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:
         operation = _describe_operation(endpoint)
@@ -63,8 +63,8 @@ def build_document(endpoints: Iterable[ApiRoute], *, version: str, server: str) 
 def _describe_operation(endpoint: ApiRoute) -> dict[str, Any]:
     """Describe a route as an OpenAPI operation, with an ID derived from its method and path.
 
-    An open route has no security, a paged route has paging parameters, and DELETE has no request
-    body.
+    A route with `skip_auth` has no security, a paged route has paging parameters, and DELETE has no
+    request body.
     """
     operation_id = re.sub(r"[^a-z0-9]+", "-", f"{endpoint.method}-{endpoint.path}".lower()).strip(
         "-"
@@ -117,7 +117,11 @@ def _describe_parameter(name: str, location: str, kind: str = "string") -> dict[
 
 
 def _make_schema(kind: inspect.Type) -> dict[str, Any]:
-    """Describe a type in the dialect of OpenAPI 3.0, which `msgspec.json.schema` doesn't write."""
+    """Describe a type in the dialect of OpenAPI 3.0, which `msgspec.json.schema` doesn't write.
+
+    Structs and collections are described recursively. A union gives its only member or `oneOf`,
+    with `nullable`. Any other type than str, int or bool is an "object".
+    """
     if isinstance(kind, inspect.StructType):
         members = {field.encode_name: _make_schema(field.type) for field in kind.fields}
         required = [field.encode_name for field in kind.fields if field.required]

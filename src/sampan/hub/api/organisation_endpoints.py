@@ -42,6 +42,7 @@ class _OrganisationBody(msgspec.Struct, frozen=True):
 
 
 def get_organisation(call: ApiCall, connection: Connection) -> Json:
+    """Describe the path's organisation. Needs no login. Raises OrganisationNotFound."""
     return serializers.describe_organisation(
         organisations.get(connection, call.get_path_param("org_name"))
     )
@@ -63,7 +64,8 @@ def edit_organisation(call: ApiCall, connection: Connection, given: _Organisatio
 def list_members(call: ApiCall, connection: Connection) -> Json:
     """Describe a page of the organisation's members, filtered by `search` and `role`.
 
-    Both ignore case; `search` matches the name, full name or email address.
+    Requires membership. Both filters ignore case; `search` matches the name, full name or email
+    address.
     """
     search = call.query("search").lower()
     role = call.query("role").lower()
@@ -142,6 +144,7 @@ def list_teams(call: ApiCall, connection: Connection) -> Json:
 
 
 def create_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
+    """Create a team, write an audit entry, and describe the team. Owners only."""
     team = teams.create(
         connection, call.require_ownership(connection), given.name or "", given.description or ""
     )
@@ -171,6 +174,7 @@ def edit_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
 
 
 def remove_team(call: ApiCall, connection: Connection) -> None:
+    """Delete the path's team and write an audit entry. Owners only."""
     teams.remove(connection, _get_team(call, connection))
 
 
@@ -191,5 +195,6 @@ def add_team_member(call: ApiCall, connection: Connection, given: _MemberBody) -
 
 
 def remove_team_member(call: ApiCall, connection: Connection) -> None:
+    """Remove the path's user from the team, with an audit entry. Owners only."""
     team = _get_team(call, connection)
     teams.remove_member(connection, team, users.get(connection, call.get_path_param("username")))

@@ -84,6 +84,7 @@ def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Jso
 
 
 def get_token(call: ApiCall, connection: Connection) -> Json:
+    """Describe the path's token without its secret. Raises TokenNotFound."""
     token = tokens.get(connection, call.require_ownership(connection), call.get_path_param("uuid"))
     return serializers.describe_organisation_token(token)
 
@@ -102,4 +103,5 @@ def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Js
 
 
 def remove_token(call: ApiCall, connection: Connection) -> None:
+    """Delete the path's token and write an audit entry. Raises TokenNotFound."""
     tokens.remove(connection, call.require_ownership(connection), call.get_path_param("uuid"))

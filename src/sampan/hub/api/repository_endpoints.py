@@ -49,7 +49,11 @@ class _RepositoryChange(msgspec.Struct, frozen=True):
 
     @property
     def immutable_patterns(self) -> list[str] | None:
-        """The patterns of immutable tags, from the older or newer fields; None: unchanged."""
+        """The patterns of immutable tags, from the newer or else the older fields.
+
+        None means unchanged and [] disabled. Empty patterns are dropped; if none remain while
+        enabled, the result is [MATCH_ALL].
+        """
         if self.immutable_tags_settings is not None:
             enabled = self.immutable_tags_settings.enabled
             patterns = self.immutable_tags_settings.rules

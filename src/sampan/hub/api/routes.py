@@ -39,8 +39,8 @@ Handler = Callable[..., object]  # see exchange.py; returns a response, or its b
 class ApiRoute(Struct, frozen=True):
     """An API route.
 
-    An `open` route ignores credentials, so a stale token cannot prevent a login. `looks` marks a
-    POST route that only reads.
+    A route with `skip_auth` ignores credentials, so a stale token cannot prevent a login.
+    `read_only` marks a POST route that does not write.
     """
 
     method: str
@@ -79,7 +79,7 @@ _GROUP = _ORG + "/groups/{group_name}"
 def _make_repository_routes(
     methods: str, suffix: str, handler: Handler, summary: str
 ) -> list[ApiRoute]:
-    """Make endpoints for the older and the newer spelling of a repository's path."""
+    """Make a route for each of the space-separated `methods` and both repository path styles."""
     return [
         ApiRoute(method, base + suffix, handler, summary)
         for method in methods.split()

@@ -30,7 +30,7 @@ def format_time(time_ns: int | None) -> str | None:
 
 
 def describe_listed_repository(repository: HubRepository, *, storage_size: int) -> Json:
-    """Describe a repository as an entry of a list."""
+    """Describe a repository as a list entry; it always has the type "image" and is "active"."""
     return {
         "name": repository.name,
         "namespace": repository.namespace,
@@ -175,7 +175,10 @@ def describe_access_token(token: AccessToken, account: Account, *, value: str = 
 
 
 def describe_organisation_token(token: OrganisationToken, *, value: str = "") -> Json:
-    """Describe an organisation's token; `value` is given only when it was just created."""
+    """Describe an organisation's token, with one entry in `resources` for each limit.
+
+    `token` is present only if `value` is given, which is right after creation.
+    """
     body = {
         "id": token.id,
         "label": token.label,
@@ -199,6 +202,7 @@ def describe_organisation_token(token: OrganisationToken, *, value: str = "") ->
 
 
 def describe_organisation(organisation: Organisation) -> Json:
+    """Describe an organisation; `id` and `uuid` are both its ID as a string."""
     return {
         "id": str(organisation.id),
         "uuid": str(organisation.id),

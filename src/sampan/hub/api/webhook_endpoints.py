@@ -90,6 +90,7 @@ def create(call: ApiCall, connection: Connection, given: _Pipeline) -> Json:
 
 
 def remove(call: ApiCall, connection: Connection) -> None:
+    """Delete the path's webhook and its deliveries, with an audit entry. Raises NotFound."""
     hooks.remove(connection, _get_webhook(call, connection))
 
 

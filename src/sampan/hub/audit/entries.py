@@ -88,6 +88,7 @@ class AuditEntry(Struct, frozen=True):
     name: str
     actor: str
     address: str
+    # The label of the access token that was used, or else its ID; "" without a token.
     token: str
     data: Mapping[str, str]
 
@@ -218,7 +219,7 @@ def list_entries(
 
 
 def list_after(connection: Connection, audit_filter: AuditFilter, after: int) -> list[AuditEntry]:
-    """Return the next batch of entries with ids above `after`, oldest first."""
+    """Return up to `_BATCH_SIZE` matching entries with IDs above `after`, oldest first."""
     condition = audit_filter.to_condition() & (audit_log.c.id > after)
     query = select(audit_log).where(condition).order_by(audit_log.c.id).limit(_BATCH_SIZE)
     return [_make_entry(row) for row in connection.execute(query)]

@@ -149,7 +149,10 @@ def _convert_error(error: SampanError) -> web.Response:
 def _make_error_response(
     status: int, message: str, headers: dict[str, str] | None = None
 ) -> web.Response:
-    """Build an error response. Docker prints `details`; other clients read `errors`."""
+    """Build a JSON error response for the status 400, 401, 429 or 503.
+
+    The message is in both `details`, which Docker prints, and `errors`, which other clients read.
+    """
     codes = {400: "UNSUPPORTED", 401: "UNAUTHORIZED", 429: "TOOMANYREQUESTS", 503: "UNAVAILABLE"}
     body = {
         "details": message,

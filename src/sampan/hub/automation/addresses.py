@@ -120,7 +120,11 @@ def is_public(address: Address) -> bool:
 
 
 def list_embedded_ipv4(address: Address) -> tuple[Address, ...]:
-    """Return the IPv4 addresses at which packets to this IPv6 address may end up."""
+    """Return the IPv4 addresses at which packets to this IPv6 address may end up, or ().
+
+    Covers mapped, compatible, 6to4, Teredo (the client) and NAT64 addresses. The local-use NAT64
+    prefix gives four candidates. An IPv4 address gives ().
+    """
     if isinstance(address, IPv4Address):
         return ()
     if address.ipv4_mapped is not None:

@@ -89,7 +89,11 @@ class WebhookSender:
         self._tls_context = tls_context
 
     async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> PostOutcome:
-        """POST the body; report blocked addresses, timeouts and network errors in the result."""
+        """POST the body; report blocked addresses, timeouts and network errors in the result.
+
+        The result has the first EXCERPT_BYTES of the response as text, the latency, and at most 255
+        characters of the error.
+        """
         started = time.perf_counter_ns()
         status = 0
         excerpt = b""
@@ -123,7 +127,11 @@ class WebhookSender:
     async def _post_once(
         self, url: str, body: bytes, headers: Mapping[str, str]
     ) -> tuple[int, bytes, str]:
-        """POST to a checked address; return the status, the first bytes and the Location."""
+        """POST to a checked address; return the status, the first bytes and the Location.
+
+        Does not follow redirects. Loads the system's CAs on the first https request. Raises
+        AddressNotAllowed, HostNotResolved and aiohttp's errors.
+        """
         parts = URL(url)
         host = parts.host or ""
         port = parts.port or 0

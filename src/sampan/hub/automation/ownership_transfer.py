@@ -36,8 +36,10 @@ token_columns = organisation_tokens.c
 class HandoverChoice(StrEnum):
     """The choice for webhooks and builds that a change would stop."""
 
+    # Refuse the change with AutomationWouldStop, so that the user can choose.
     ASK = "ask"
     TAKE = "take"  # take over, so that they continue
+    # Let them stop.
     LEAVE = "leave"
 
 
@@ -73,7 +75,7 @@ class AutomationWouldStop(Conflict):
     """Raised to undo a change that would stop webhooks or builds, so that the user is asked."""
 
     def __init__(self, stopping: Sequence[AutomationEntry], tokens: Sequence[str]) -> None:
-        """Name what would stop, and the organisations' `tokens` that the person may know."""
+        """List what would stop, and the organisation `tokens` that the affected user created."""
         consequences = [
             f"{automation.title} of {automation.path} would stop" for automation in stopping
         ]

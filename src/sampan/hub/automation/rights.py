@@ -1,6 +1,6 @@
 """The rights with which webhooks and builds act, checked each time that they act.
 
-Each source and webhook has a holder:
+Each source and webhook has a holder, which is the identity that it runs as:
 
     an account          which may lose its role, be disabled or be removed: then nothing more is
                         done in its name until somebody who may change the repository takes it over

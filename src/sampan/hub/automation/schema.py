@@ -7,7 +7,7 @@
 
 A delivery's payload is made once, with the row: retries send equal bytes. `next_try_ns` is when it
 is due; NULL once it has finished. Secrets (of webhooks, deploy keys, build arguments) are sealed
-with a key that isn't in the database (sealing.py).
+(encrypted) with a key that isn't in the database (sealing.py).
 """
 
 from sqlalchemy import (
@@ -38,6 +38,7 @@ webhooks = Table(
     Column("url", Text, nullable=False),
     Column("secret", Text, nullable=False),  # sealed
     Column("is_active", Boolean, nullable=False, server_default=true()),
+    # The account or organisation whose rights the webhook uses (rights.py).
     Column("creator", String(255), nullable=False, server_default=""),
     Column("created_ns", BigInteger, nullable=False),
     UniqueConstraint("repository_id", "name"),
@@ -92,6 +93,7 @@ build_sources = Table(
     Column("poll_s", BigInteger, nullable=False, server_default="0"),  # 0: isn't polled
     Column("polled_ns", BigInteger, nullable=False, server_default="0"),
     Column("poll_error", String(255), nullable=False, server_default=""),
+    # The account or organisation whose rights the builds use (rights.py).
     Column("linked_by", String(255), nullable=False),
     Column("created_ns", BigInteger, nullable=False),
 )

@@ -121,9 +121,10 @@ class Automation:
     def link(
         self, connection: Connection, visible: VisibleRepository, caller: Principal, url: str
     ) -> None:
-        """Link the repository to a git source, in the caller's or its organisation's name.
+        """Link the repository to a git source or change its URL, as `sources.link` does.
 
-        Raises BadSourceUrl.
+        Builds get the organisation's rights if the caller owns it, otherwise the caller's. Raises
+        BadSourceUrl.
         """
         remote = parse_remote(url, self._checkout.directories)
         holder = choose_source_holder(visible, caller)

@@ -162,7 +162,7 @@ def _add_quota_argument(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_take_over_flag(parser: argparse.ArgumentParser) -> None:
-    """Add the flag that gives webhooks and builds to the organisation instead of stopping them."""
+    """Add --take-over, which sets `automation` to TakeoverChoice.TAKE instead of LEAVE."""
     parser.add_argument(
         "--take-over",
         action="store_const",
@@ -194,7 +194,10 @@ def _invite(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _parse_quota(text: str) -> int | None:
-    """Parse a quota for the database: None for `default`, UNLIMITED, or a size in bytes."""
+    """Parse a quota for the database: None for `default`, UNLIMITED, or a size in bytes.
+
+    Raises ArgumentTypeError for an invalid size.
+    """
     if text == "default":
         return None
     return quota_settings.UNLIMITED if text == "unlimited" else parse_size(text)
@@ -302,7 +305,10 @@ def _create_token(args: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _add_user(args: argparse.Namespace, database: HubDatabase) -> None:
-    """Create the account and print its name; warn if it is the only one and no administrator."""
+    """Read a password, create the account and print its name.
+
+    Warns on stderr if it is the only account and is not an administrator.
+    """
     password_hash = Passwords().hash(_read_password(args))
     values = {"password_hash": password_hash, "email": args.email, "is_admin": args.admin}
     database.write_now(users.create, args.name, **values)
@@ -330,6 +336,7 @@ def _set_password(args: argparse.Namespace, database: HubDatabase) -> None:
 
 @make_action
 def _disable_two_factor(connection: Connection, args: argparse.Namespace) -> None:
+    """Disable the named account's two-factor authentication and revoke its sessions."""
     two_factor.disable(connection, users.get(connection, args.name))
 
 

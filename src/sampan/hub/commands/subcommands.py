@@ -26,7 +26,7 @@ ListFormatter = Callable[[Columns, Sequence[object], str], str]
 
 
 def add_format_flags(parser: argparse.ArgumentParser, show: ListFormatter) -> None:
-    """Add `--format` and `--quiet` to a subcommand that lists something."""
+    """Add `--format` and `--quiet` to a listing subcommand, and store the formatter as `show`."""
     parser.add_argument(
         "--format", default="", metavar="FORMAT", help="table, json or a Go template"
     )

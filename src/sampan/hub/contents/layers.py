@@ -53,7 +53,7 @@ class _ShadowedPaths(Struct):
     """The paths that the layers read so far replace or hide in earlier ones."""
 
     names: set[str] = field(default_factory=set)
-    below: set[str] = field(default_factory=set)  # opaque directories, hiding earlier content
+    below: set[str] = field(default_factory=set)  # they hide earlier content
 
     def is_shadowed(self, name: str) -> bool:
         """Return whether a later layer replaces or hides the path or one of its parents."""

@@ -178,7 +178,7 @@ class OsvIndex:
 
 
 def _hash_files(source: Path) -> str:
-    """Hash the files' names, sizes and times together with the index's format."""
+    """Return a SHA-256 of the index's format and the report files' paths, sizes and mtimes."""
     hasher = hashlib.sha256(_FORMAT_VERSION)
     for path in _list_files(source):
         file_stat = path.stat()

@@ -153,7 +153,10 @@ def _store_scan(
     rows: Sequence[dict[str, object]],
     connection: Connection,
 ) -> None:
-    """Store a scan, unless another hub has stored one of this image."""
+    """Store a scan and its package rows, unless another hub has stored a scan of this image.
+
+    `release` holds the os-release fields, and `problem` says why the scan failed, if it did.
+    """
     if connection.execute(select(scans.c.digest).filter_by(digest=digest)).first():
         return
     connection.execute(
@@ -199,13 +202,14 @@ class ScanService:
     def __init__(
         self, database: HubDatabase, storage: StorageDriver, *, reports_path: str, root: Path
     ) -> None:
-        """Set `faults` to an index of `reports_path`, if given.
+        """Create the scanner, and a vulnerability index if `reports_path` is given.
 
-        Raises InvalidArgument if missing.
+        The index is not built yet. Raises InvalidArgument if `reports_path` does not exist.
         """
         self._workers = Workers(2)
         self._scanner = Scanner(database, storage, self._workers)
         self._refresh = None
+        # The vulnerability index; None if no reports are configured.
         self.faults: VulnerabilityFinder | None = None
         if reports_path:
             if not Path(reports_path).exists():

@@ -54,6 +54,7 @@ class Vulnerability(Struct, frozen=True):
 class Findings(Struct, frozen=True):
     """Vulnerabilities by package. `unchecked` lists package kinds (`rpm`) without reports."""
 
+    # The vulnerabilities of each affected package.
     faults: Mapping[InstalledPackage, Sequence[Vulnerability]]
     unchecked: tuple[str, ...]
 

@@ -65,7 +65,10 @@ class OsvAffected(msgspec.Struct, frozen=True):
 
 
 def get_ecosystem(kind: str, distribution: str, release: str) -> str:
-    """Return OSV's ecosystem for such a package, or "" if it has no reports."""
+    """Return OSV's ecosystem, such as "PyPI" or "Debian:12", or "" if there is none.
+
+    A language package's `kind` decides; for other packages the distribution and release do.
+    """
     if kind in _LANGUAGE_ECOSYSTEMS:
         return _LANGUAGE_ECOSYSTEMS[kind]
     formatter = _DISTRIBUTION_ECOSYSTEMS.get(distribution)
@@ -113,7 +116,11 @@ def find_fix(report: OsvAffected, ecosystem: str, version: str) -> str:
 
 
 def _is_within(events: Sequence[OsvEvent], scheme: str, installed: Any) -> bool:
-    """Return whether the version is affected: the last event at or before it decides."""
+    """Return whether the version is affected: the last event at or before it decides.
+
+    An `introduced` of "0" matches every version, and `last_affected` is inclusive. Events with
+    unparsable versions are ignored.
+    """
     is_affected = False
     for event in sorted(events, key=lambda event: _make_sort_key(scheme, event)):
         if event.introduced:

@@ -123,7 +123,10 @@ class HubDatabase:
             )
 
     def reserve_space(self) -> None:
-        """Reserve pages and log space, so that SQLite can still delete rows on a full disk."""
+        """Reserve pages and WAL space, so that SQLite can still delete rows on a full disk.
+
+        Blocks. Does nothing for PostgreSQL.
+        """
         with self._write_lock:
             self._reserve_pages()
         path = self._engine.url.database
@@ -131,7 +134,7 @@ class HubDatabase:
             reserve_wal(Path(path))
 
     def _reserve_pages(self) -> None:
-        """Keep free pages in an SQLite file, so that removals work on a full disk."""
+        """Keep free pages in the SQLite file for deletions on a full disk; skip PostgreSQL."""
         if not self.is_sqlite:
             return
         connection = self._engine.raw_connection()

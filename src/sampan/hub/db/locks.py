@@ -31,7 +31,7 @@ POLL_INTERVAL_S = 3.0
 
 @contextmanager
 def hold_advisory_lock(database: HubDatabase, key: int) -> Iterator[None]:
-    """Hold an advisory lock, blocking until no other process has it."""
+    """Hold a PostgreSQL advisory lock on a new connection, blocking until it is free."""
     with database.connect_unpooled() as connection:
         connection.exec_driver_sql(f"SELECT pg_advisory_lock({key})")
         yield
@@ -83,7 +83,8 @@ async def run_while_leader(
 ) -> None:
     """Run the jobs whenever this hub holds the lock, until cancelled.
 
-    `start` starts them in a group that is cancelled when the lock is lost.
+    `start` starts them in a group that is cancelled when the lock is lost. Acquires or checks the
+    lock every POLL_INTERVAL_S, logs each acquisition, and releases the lock on exit.
     """
     try:
         while True:
@@ -91,7 +92,7 @@ async def run_while_leader(
                 log.info("this hub does the jobs")
                 async with background_tasks() as tasks:
                     start(tasks)
-                    while await workers.run(lock.is_held):  # noqa: ASYNC110 - nobody tells
+                    while await workers.run(lock.is_held):  # noqa: ASYNC110 - no loss event
                         await asyncio.sleep(POLL_INTERVAL_S)
                 lock.release()
             await asyncio.sleep(POLL_INTERVAL_S)

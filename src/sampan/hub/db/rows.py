@@ -46,6 +46,7 @@ def has_rows(connection: Connection, query: Select[Any]) -> bool:
 
 
 def count_rows(connection: Connection, query: Select[Any]) -> int:
+    """Return the number of rows of the query, which must have no limit or grouping."""
     count_query = query.with_only_columns(func.count(), maintain_column_froms=True).order_by(None)
     return int(connection.scalars(count_query).one())
 

@@ -45,6 +45,7 @@ Identifier = BigInteger().with_variant(Integer, "sqlite")  # SQLite auto-numbers
 
 DIGEST_LENGTH = 140  # sha512 and its prefix
 # states of a blob: see v2/gc.py
+# ARRIVING: the row exists, but the bytes may not be in storage yet.
 ARRIVING = "arriving"
 LIVE = "live"
 DELETING = "deleting"
@@ -107,6 +108,7 @@ repositories = Table(
     UniqueConstraint("namespace_id", "name"),
 )
 
+# Previous names of renamed or transferred repositories.
 former_names = Table(
     "former_names",
     metadata,

@@ -110,7 +110,10 @@ class Mailer:
         return self._outbox is not None
 
     def send(self, email: Email) -> None:
-        """Queue an email, or drop it silently if its recipient has had too many this hour."""
+        """Queue an email, or drop it silently if there is no outbox.
+
+        Also drops it if the recipient has reached EMAILS_PER_RECIPIENT_HOUR.
+        """
         if self._outbox is not None and not self._recipient_limiter.acquire(email.to.lower()):
             self._outbox.enqueue(email)
 

@@ -36,6 +36,7 @@ class CachedReference(msgspec.Struct, frozen=True):
 
     digest: str
     media_type: str
+    # When the upstream was last checked, in Unix time.
     asked_s: float
 
 
@@ -68,7 +69,10 @@ class MirrorCacheStore:
         return cached, payload
 
     def keep(self, name: str, cached: CachedReference, payload: bytes | None = None) -> None:
-        """Cache a resolved reference, and its manifest if `payload` is given. Raises DiskFull."""
+        """Cache a resolved reference, and its manifest if `payload` is given.
+
+        Storing a manifest may evict old blobs, and raises DiskFull if the disk has no space.
+        """
         if payload is not None:
             self.ensure_space(len(payload))
             descriptor, path = tempfile.mkstemp(dir=self.staging)

@@ -101,7 +101,7 @@ class DownloadManager(Collaborator):
         try:
             if await self.workers.run(self.cache.find_size, digest) is None:
                 await self._fetch(download, upstream, name, digest)
-        except Exception as error:  # noqa: BLE001 - the boundary of the task: told to its clients
+        except Exception as error:  # noqa: BLE001 - task boundary: reported to the clients
             failure = convert_error(error, operation=f"mirror {upstream.name}/{name} {digest}")
         finally:
             del self._running[upstream.name, name, digest]

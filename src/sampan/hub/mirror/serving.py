@@ -131,8 +131,8 @@ class Mirror:
     def middleware(self) -> "Callable[..., Awaitable[web.StreamResponse]]":
         """Return the middleware that answers requests for mirrored images and passes on others.
 
-        Errors become registry error responses. A guessed request is passed on if the hub has that
-        repository or mirroring fails.
+        Errors become registry error responses. An ambiguous request is passed on if the hub has
+        that repository or mirroring fails.
         """
 
         @web.middleware
@@ -154,7 +154,12 @@ class Mirror:
         return mirror
 
     def match_request(self, request: web.Request) -> MirrorRequest | None:
-        """Return what a request asks of a mirrored registry; None if it is for the hub itself."""
+        """Return what a request asks of a mirrored registry; None if it is for the hub itself.
+
+        An unknown upstream or an invalid registry path also gives None. Without a mirror prefix or
+        `ns`, only a GET of a manifest or blob below library/ matches, as an ambiguous request for
+        docker.io.
+        """
         path = request.path
         upstream_name = request.query.get("ns", "")
         if path.startswith(f"/{PREFIX}/"):

@@ -29,6 +29,7 @@ class _Document(msgspec.Struct, frozen=True):
 
 
 class ImageReplicator:
+    """Copies tags between two repositories. `list_children` gives the digests in an index."""
     def __init__(
         self,
         source: Repository,
@@ -69,7 +70,7 @@ class ImageReplicator:
         return is_new
 
     async def _copy_child_signatures(self, digest: str) -> None:
-        """Copy the signatures and other referrers of each platform of an index."""
+        """Copy the referrers and cosign tags of each platform of an index, once per platform."""
         for child in await self._list_children(digest):
             if child not in self._finished_children:
                 referrers = await list_referrers(self._source, child)

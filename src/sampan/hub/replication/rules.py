@@ -32,7 +32,7 @@ MIN_INTERVAL_S = 60
 
 
 class NewReplicationRule(Struct, frozen=True, kw_only=True):
-    """A rule to create; `secret` is the sealed password for the other registry."""
+    """A rule to create; `secret` is the encrypted password for the other registry."""
 
     name: str
     source: str
@@ -58,6 +58,7 @@ class ReplicationRule(Struct, frozen=True, kw_only=True):
     secret: str
     creator: str
     is_running: bool
+    # The start and end of the last run (0: none yet), its number of copied tags, and its error.
     begun_ns: int
     ended_ns: int
     copied: int

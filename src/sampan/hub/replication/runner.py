@@ -76,7 +76,7 @@ class ReplicationRunner(Collaborator):
             )
 
     async def start_due(self, tasks: TaskGroup) -> None:
-        """Start a task for each copy rule that is due by its schedule or after a push."""
+        """Schedule the rules that a push triggered, then claim and start each due rule."""
         for name in await self.database.read(_list_triggered_by_push):
             await self.database.write(rules.schedule_now, name=name)
         while await self.database.read(rules.has_due_rule):
@@ -179,7 +179,11 @@ class ReplicationRunner(Collaborator):
     async def _list_names(
         self, registries: Registries, rule: ReplicationRule
     ) -> Sequence[tuple[str, str]]:
-        """Return the source and target name of each repository that the rule covers."""
+        """Return the source and target name of each repository that the rule covers.
+
+        A name without `*` is returned unchecked. A pattern is matched against this hub's
+        repositories or the remote catalog; raises InvalidArgument if that is unreadable.
+        """
         if not rule.source.is_pattern:
             return [(rule.source.name, rule.target.name)]
         if rule.source.is_local:

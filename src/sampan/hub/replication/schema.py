@@ -21,7 +21,7 @@ copies = Table(
     Column("every_s", BigInteger, nullable=False),  # 0: no schedule
     Column("at_push", Boolean, nullable=False),
     Column("username", String(255), nullable=False),
-    Column("secret", Text, nullable=False),  # sealed
+    Column("secret", Text, nullable=False),  # encrypted
     Column("creator", String(255), nullable=False),  # the rule runs with this account's permissions
     Column("is_active", Boolean, nullable=False, server_default=false()),
     Column("due_ns", BigInteger),

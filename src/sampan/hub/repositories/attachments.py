@@ -2,8 +2,8 @@
 
 There are three ways to attach something: a manifest with a subject; cosign's tags, made of the
 image's digest (`sha256-....sig`); BuildKit's manifests for an unknown platform in an index. A page
-of tags takes few queries and finds at most `MAX_RESULTS` of each way. Manifests larger than
-`MAX_PAYLOAD_BYTES` are classified by their artifactType alone.
+of tags takes few queries and finds at most `MAX_RESULTS` attachments for each way. Manifests larger
+than `MAX_PAYLOAD_BYTES` are classified by their artifactType alone.
 """
 
 from collections.abc import Iterable, Sequence

@@ -47,6 +47,7 @@ class OwnerUsage(Struct, frozen=True):
     used_bytes: int | None
     counted_ns: int | None
     quota_bytes: int | None
+    # The number of private repositories, and the limit on that number.
     private: int
     private_most: int | None
 

@@ -86,12 +86,12 @@ class Tag(msgspec.Struct, frozen=True):
         return self.platforms[0].size if self.platforms else 0
 
     def choose_platform(self, digest: str) -> TagPlatform | None:
-        """Return the platform with this digest, or else the first."""
+        """Return the platform with this digest, or else the first; None if there is none."""
         first = self.platforms[0] if self.platforms else None
         return next((platform for platform in self.platforms if platform.digest == digest), first)
 
     def fetch(self, repository: str, *, short: bool = False) -> str:
-        """Return the command that pulls the tag from `repository`; `short` leaves out `latest`."""
+        """Return the tag's pull command for `repository`; `short` omits an image's `latest`."""
         name = "" if short and self.name == "latest" and self.kind is kinds.IMAGE else self.name
         return kinds.format_pull_command(self.kind, repository, tag=name, subject=self.subject)
 
@@ -250,6 +250,7 @@ def _select_tags() -> Any:
 
 
 def _make_tags(connection: Connection, repository_id: int, rows: Sequence[Row[Any]]) -> list[Tag]:
+    """Build a Tag for each row, in order, reading index payloads and child manifests in bulk."""
     summaries = _read_summaries(connection, repository_id, rows)
     children = _read_children(
         connection, repository_id, (manifest.images for manifest in summaries.values())

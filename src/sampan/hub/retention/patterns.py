@@ -82,7 +82,10 @@ def _compile(text: str) -> "re2._Regexp[str]":
 
 
 def matches_any(name: str, patterns: Iterable[str]) -> bool:
-    """Return whether the name matches one of the patterns. Raises BadTagPattern."""
+    """Return whether the name matches one of the patterns.
+
+    Raises BadTagPattern. A pattern with only letters, digits, "_", "." and "-" must equal the name.
+    """
     return any(
         name == pattern
         if _LITERAL_PATTERN.fullmatch(pattern)

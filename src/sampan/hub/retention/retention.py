@@ -92,8 +92,8 @@ def decide(
 
     Tags outside `rule.only` are kept, and tags dated in the future do not use up `rule.newest`. An
     attachment tag is kept only if its image is kept or exists untagged, or if there are no image
-    tags at all. `contained` has the images of each index; `existing` are all images in the
-    repository, tagged or not.
+    tags at all. `index_children` has the images of each index; `existing_digests` are all images in
+    the repository, tagged or not.
     """
     index_images = contained or {}
     ordered = sorted(tags, key=lambda tag: (-tag.pushed_ns, tag.name))

@@ -133,7 +133,10 @@ class LdapDirectory:
         return self._run_limited(lambda: self._authenticate(name, password))
 
     def find(self, name: str) -> Person | None:
-        """Find the user who may sign in by this name. Raises LdapUnavailable."""
+        """Find the user who may sign in by this name; None unless exactly one entry matches.
+
+        Raises LdapUnavailable.
+        """
 
         def operation() -> Person | None:
             with self._connect_as_service() as service:

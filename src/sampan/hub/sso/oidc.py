@@ -102,7 +102,8 @@ async def _fetch_json(
 class OidcState(msgspec.Struct, frozen=True):
     """The state that the browser keeps during the redirect to the provider.
 
-    `account_id` is an account to link. `name` is the name that the user chose for a new account.
+    `after` is the path to return to after the sign-in. `account_id` is an account to link. `name`
+    is the name that the user chose for a new account.
     """
 
     state: str

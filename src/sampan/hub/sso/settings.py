@@ -84,7 +84,7 @@ class LdapSettings(_Table, frozen=True, kw_only=True):
     link: LinkPolicy = "never"
     make_accounts: bool = True
     check_minutes: int = 15  # interval between checks for removed users
-    again_days: int = 30  # as for oidc; counts only where there is no bind-dn to look people up
+    again_days: int = 30  # suspend after this many days without a sign-in, if there is no bind-dn
     ca: str = ""
     timeout_s: int = msgspec.field(default=5, name="timeout")  # for each network operation
 

@@ -102,7 +102,10 @@ def read_mapped_teams(
 
 
 def apply_change(connection: Connection, rules: AdmissionRules, change: AccountChange) -> None:
-    """Suspend the account if its user was removed; else lift any suspension and sync teams."""
+    """Suspend the account if its user was removed; else lift any suspension and sync teams.
+
+    Also records a remaining user as seen now. Does nothing for a deleted account.
+    """
     account = users.find_by_id(connection, change.account_id)
     if account is None:
         return
@@ -116,7 +119,11 @@ def apply_change(connection: Connection, rules: AdmissionRules, change: AccountC
 
 
 def suspend_unseen(connection: Connection, provider: str, days: int) -> None:
-    """Suspend the accounts that only this provider signs in and that it hasn't seen for `days`."""
+    """Suspend the active accounts that the provider has not confirmed for `days`.
+
+    Skips accounts with a refresh token or a local password and, for OpenID Connect, those that also
+    use LDAP.
+    """
     for account in _list_unseen(connection, provider, days):
         suspend_until_seen(connection, provider, account, f"no sign-in for {days} days")
 

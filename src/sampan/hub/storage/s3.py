@@ -67,7 +67,7 @@ class S3Driver:
         return None
 
     def presign_url(self, digest: str) -> str | None:
-        """Return a presigned URL from which clients can download the blob for a while."""
+        """Return a download URL that is valid for PRESIGNED_URL_TTL_S, even for a missing blob."""
         with self._translate_errors():
             return str(
                 self._client.generate_presigned_url(

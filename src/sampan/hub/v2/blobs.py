@@ -49,7 +49,7 @@ TransactionCheck = Callable[[Connection], None]
 
 
 class VerifiedUpload(Struct, frozen=True, kw_only=True):
-    """A checked upload that is to become a blob; `upload` is "" if it has no row."""
+    """A checked upload that is to become a blob; `upload_id` is "" if it has no row."""
 
     repository: str
     repository_id: int

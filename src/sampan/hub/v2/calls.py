@@ -40,6 +40,7 @@ class RegistryCall(Struct, frozen=True):
 
     request: web.Request
     target: RequestTarget
+    # The registry's shared services.
     parts: RegistryServices
 
     async def require(self, action: RegistryAction) -> str | None:

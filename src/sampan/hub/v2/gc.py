@@ -9,11 +9,11 @@
 A collection runs these steps in order, in small transactions:
 
     1. unfinished uploads as old as `upload_age_s`, and staged files without a session
-    2. manifests that no tag, no index and no subject keeps, `untagged_age_s` after their last
-       tag or use, or, of those that were released for a quota (releases.py), lease over
-    3. links from a repository to a blob that none of its manifests refers to, lease over; then
-       repositories that a push began and that have nothing
-    4. blobs that no repository has, lease over; blobs left `arriving`; then their bytes
+    2. manifests without a tag, index or subject, `untagged_age_s` after their last
+       tag or use; if released for a quota (releases.py), once their lease has expired
+    3. links from a repository to a blob that none of its manifests uses, after the lease; then
+       empty pending repositories
+    4. blobs in no repository, after the lease; blobs left `arriving`; then their bytes
 
 Stored blobs without a row are counted but never deleted. A row is created before its data and
 deleted after it, so such blobs may belong to a database that has not been restored yet or whose URL
@@ -130,7 +130,8 @@ class HubGarbageCollector(Collaborator, kw_only=True):
     def collect_released(self) -> GarbageCounts:
         """Free disk space by deleting released content and unlinked blobs idle for a minute.
 
-        Running pushes rely on none of this content.
+        Running pushes rely on none of this content. Returns the counts, and logs them if a blob was
+        deleted.
         """
         cutoff_ns = self._compute_cutoff(LOW_SPACE_GRACE_S)
         released = (

@@ -115,6 +115,7 @@ def make_hasher(algorithm: str) -> "_Hash":
 
 
 def compute_digest(payload: bytes, algorithm: str = "sha256") -> str:
+    """Return "ALGORITHM:HEX" for the payload. Raises DigestInvalid unless sha256 or sha512."""
     hasher = make_hasher(algorithm)
     hasher.update(payload)
     return f"{algorithm}:{hasher.hexdigest()}"

@@ -74,7 +74,7 @@ class QuotaUsage(Struct):
         return abandoned
 
     def end(self, upload: str, *, is_kept: bool) -> None:
-        """Stop counting an upload as staged: it has become a blob (`is_kept`), or was removed."""
+        """Stop counting an upload as staged. If `is_committed`, add its bytes to `used`."""
         size = self.staged.pop(upload, 0)
         self.used += size if is_kept else 0  # the next request reloads the usage
 

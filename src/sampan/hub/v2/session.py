@@ -91,7 +91,7 @@ class BlobUpload:
         return self._owner is owner
 
     def truncate(self, owner: object, size: int) -> None:
-        """Truncate the upload to `size` bytes, if it is longer.
+        """Truncate the upload to `size` bytes and discard its hash state, if it is longer.
 
         Raises UploadInvalid, UploadUnknown.
         """

@@ -108,13 +108,13 @@ async def append(call: RegistryCall) -> web.StreamResponse:
 
 
 async def get_status(call: RegistryCall) -> web.StreamResponse:
-    """Respond with the range of bytes that a blob upload has received."""
+    """Respond with 204 and the range of bytes that an upload has received. Raises UploadUnknown."""
     await call.require("push")
     return web.Response(status=204, headers=_make_progress_headers(call, await _get_session(call)))
 
 
 async def cancel(call: RegistryCall) -> web.StreamResponse:
-    """Cancel a blob upload and discard its bytes."""
+    """Cancel a blob upload, discard its bytes, and respond with 204. Raises UploadUnknown."""
     await call.require("push")
     await call.parts.uploads.cancel(await _get_session(call))
     return web.Response(status=204, headers=API_VERSION_HEADERS)
@@ -164,7 +164,7 @@ class _QuotaCounter:
             )
 
     def end(self, *, is_kept: bool) -> None:
-        """Stop counting the upload as staged: it became a blob (`is_kept`) or was removed."""
+        """Stop counting the upload as staged: it became a blob (`is_committed`) or was removed."""
         if self._usage is not None:
             self._usage.end(self._upload_id, is_kept=is_kept)
 

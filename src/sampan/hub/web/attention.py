@@ -28,7 +28,7 @@ _FAILED_STATES = (BuildStatus.FAILED, BuildStatus.ERROR)
 
 
 class AutomationFailure(Struct, frozen=True):
-    """One failure. `tail` is the path from the repository's page to the details.
+    """One failure. `tail` is the URL suffix that leads from the repository's page to the details.
 
     Replication failures have no `path`. `time_ns` is 0 for a state that has no time.
     """
@@ -115,13 +115,14 @@ def _list_failed_polls(connection: Connection) -> Iterator[AutomationFailure]:
 
 
 def _list_failed_replications(connection: Connection) -> Iterator[AutomationFailure]:
+    """Yield the replication rules whose last run failed, unless they are running again."""
     for rule in list_rules(connection):
         if rule.state == "failed":
             yield AutomationFailure(f"Copy {rule.name}", "", "", rule.problem, rule.ended_ns)
 
 
 def _list_stopped(connection: Connection) -> Iterator[AutomationFailure]:
-    """Yield the webhooks and sources whose holder has lost the right to them."""
+    """Yield the active webhooks and sources whose holder may no longer change the repository."""
 
     @cache
     def can_change_all(holder: str, namespace: str) -> bool:  # saves a check of each repository

@@ -125,7 +125,7 @@ class PageRenderer:
 
 
 def make_repository_path(repository: HubRepository | str, tail: str = "") -> str:
-    """Return `/r/NAMESPACE/NAME` followed by `tail` (like "/tags"); "/" in NAME becomes "~"."""
+    """Return `/r/NAMESPACE/NAME` and `suffix` (like "/tags"); "/" in NAME becomes "~"."""
     path = repository if isinstance(repository, str) else repository.path
     namespace, _, name = path.partition("/")
     return f"/r/{quote(namespace)}/{quote(name.replace('/', '~'), safe='~')}{tail}"

@@ -7,7 +7,7 @@
 A view has one of the two forms of exchange.py. It returns a redirect or a Page, which is rendered
 after the transaction.
 
-Every form carries a CSRF token derived from the session or visit cookie. A POST without a valid
+Every form carries a CSRF token derived from the session or visitor cookie. A POST without a valid
 token is rejected before its view runs. Response headers forbid framing, inline scripts and external
 content.
 """
@@ -65,6 +65,7 @@ class FormFields(dict[str, str]):
 
 
 class Page(Struct, frozen=True):
+    """A template and its values, to be rendered after the transaction."""
     visit: "WebRequest"
     template: str
     values: dict[str, Any]
@@ -218,7 +219,7 @@ class WebRequest(HubRequest):
     def redirect_to_repository(
         self, repository: HubRepository, tail: str, note: str = "saved"
     ) -> web.Response:
-        """Redirect to the repository's page plus `tail`, which shows the message `note`."""
+        """Redirect to the repository's page plus `suffix`, which shows the message `note`."""
         return self.redirect(make_repository_path(repository, tail), note=note)
 
     async def open_session(self, account: Account, sso_session: str = "") -> None:

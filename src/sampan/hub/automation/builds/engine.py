@@ -44,9 +44,9 @@ class EngineRefused(Unavailable):
 class EngineBuildRequest(Struct, frozen=True):
     """The options of one build; `registries` are credentials by host, as in X-Registry-Config.
 
-    `cache` is the name that the result gets, and `steps_of` are images whose steps may be reused;
-    without a name nothing is reused. `cache_space` keeps the directories of `RUN
-    --mount=type=cache` apart.
+    `cache_tag` is the name that the result gets, and `cache_from` lists further cache source
+    images. An empty `cache_tag` disables the cache. `cache_namespace` isolates the directories of
+    `RUN --mount=type=cache`.
     """
 
     cache: str

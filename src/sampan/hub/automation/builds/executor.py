@@ -2,9 +2,9 @@
 
     fetch the ref -> pack the context -> POST /build -> push by the repository's name -> digest
 
-Builds of all accounts share one engine. Each sees what the account that linked its source may pull
-at that moment, and steps and cache directories that its own builds left there (engine.py says how).
-The engine has the image by its repository's name only while it is pushed. Only the cache remains:
+Builds of all accounts share one engine. Each sees what the source's holder (the account that linked
+it) may pull at that moment, and the cache that its own builds left there (see engine.py). The
+engine has the image by its repository's name only while it is pushed. Only the cache remains:
 
     builds.invalid/HASH     the last result of one account, repository and Dockerfile, and each
                             earlier stage under a numbered tag. No registry can have this name
@@ -110,7 +110,7 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
     """Carries out builds, several at once. `registry` is the hub as the engine reaches it."""
 
     registry: str
-    registry_names: frozenset[str]  # hosts from which a build pulls with its holder's rights
+    registry_names: frozenset[str]  # hosts that get the pull token of the source's holder
     scratch: Path
     timeout_s: int
     database: HubDatabase
@@ -364,6 +364,7 @@ def _drop_internal_argument(match: re.Match[str]) -> str:
 
 
 async def _flush_periodically(out: LogWriter) -> None:
+    """Flush the log writer every FLUSH_INTERVAL_S, until cancelled."""
     while True:
         await asyncio.sleep(FLUSH_INTERVAL_S)
         await out.flush()

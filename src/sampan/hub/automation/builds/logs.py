@@ -46,9 +46,11 @@ class BuildLogs:
             return b""
 
     def list_ids(self) -> list[int]:
+        """Return the IDs of the builds that have a log file, in no particular order."""
         return [int(path.stem) for path in self._directory.glob("*.log") if path.stem.isdecimal()]
 
     def remove(self, build_id: int) -> None:
+        """Delete the build's log file, if it exists."""
         self.path(build_id).unlink(missing_ok=True)
 
 

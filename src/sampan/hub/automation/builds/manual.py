@@ -1,4 +1,4 @@
-"""Manually triggered builds."""
+"""Manually triggered builds. They run with the rights of the source's holder (rights.py)."""
 
 from sqlalchemy import Connection
 

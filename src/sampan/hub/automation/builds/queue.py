@@ -195,7 +195,7 @@ def recover(connection: Connection) -> list[AutomatedBuild]:
 
 
 def record_commit(connection: Connection, build_id: int, commit: str) -> None:
-    """Record the git commit that the build uses."""
+    """Record the git commit that the build uses, truncated to 64 characters."""
     _update(connection, build_id, commit=commit[:64])
 
 

@@ -79,7 +79,11 @@ def parse_ref(qualified_name: str) -> SourceRef | None:
 
 
 def make_image_tag(rule: BuildRule, ref: SourceRef) -> str | None:
-    """Return the rule's image tag for `ref`, or None if there is no match or no valid tag."""
+    """Return the rule's image tag for `ref`, or None if there is no match or no valid tag.
+
+    The rule's source type must be the ref's kind. A reference to a missing or unmatched group
+    expands to "".
+    """
     if rule.source_type != ref.kind:
         return None
     groups: tuple[str | None, ...] = ()

@@ -39,7 +39,7 @@ _MAX_VALUE_LENGTH = 4096
 
 
 class GitBuildSource(Struct, frozen=True):
-    """A repository's git source; `deploy_key`, `trigger_secret` and `arguments` are sealed."""
+    """A repository's git source; `deploy_key`, `trigger_secret` and `arguments` are encrypted."""
 
     repository_id: int
     url: str
@@ -51,6 +51,7 @@ class GitBuildSource(Struct, frozen=True):
     poll_s: int
     polled_ns: int
     poll_error: str
+    # The holder: the account or organisation whose rights the builds use (rights.py).
     linked_by: str
 
 
@@ -146,6 +147,7 @@ def find_by_trigger(connection: Connection, trigger_id: str) -> GitBuildSource |
 
 
 def list_rules(connection: Connection, repository_id: int) -> list[BuildRule]:
+    """Return the source's rules in their stored order; [] if no source is linked."""
     query = (
         select(build_rules).filter_by(repository_id=repository_id).order_by(build_rules.c.position)
     )
@@ -224,7 +226,7 @@ def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
 
 
 def record_poll(connection: Connection, repository_id: int, now_ns: int, error: str) -> None:
-    """Record the time and the error ("" for none) of a poll of the repository's git source."""
+    """Record a poll's time and its error ("" for none), truncated to 255 characters."""
     _update(connection, repository_id, polled_ns=now_ns, poll_error=error[:255])
 
 

@@ -4,8 +4,8 @@
     Step 3/4 : FROM busybox        so 203c4e563b81 was a stage's last one
 
 The next build may reuse steps of these images. A RUN step's output comes in the same messages and
-could name somebody else's image. But the engine names the image after the step's output, and each
-step once: if the count of steps is off, nothing is trusted.
+could name somebody else's image. However, the engine reports the real image after the step's
+output, and announces each step once. If the step numbers are inconsistent, no image is trusted.
 """
 
 import re

@@ -61,7 +61,10 @@ def parse_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[
 
 
 def _is_authentic(event_header: str, headers: Mapping[str, str], body: bytes, secret: str) -> bool:
-    """Check a git webhook's signature or token; `event_header` identifies the server."""
+    """Return whether a git webhook's signature or token is valid.
+
+    `event_header` is the name of the header that identifies the server; "" gives False.
+    """
     if not event_header:
         return False
     if event_header == "X-Gitlab-Event":

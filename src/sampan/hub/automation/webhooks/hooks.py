@@ -26,6 +26,7 @@ MAX_WEBHOOKS = 20
 
 
 class Webhook(Struct, frozen=True):
+    """A webhook. `creator` is its holder: the account or organisation whose rights it uses."""
     id: int
     repository_id: int
     name: str
@@ -87,6 +88,7 @@ def _audit(connection: Connection, repository_id: int, name: str, change: str) -
 
 
 def make_secret() -> str:
+    """Generate a webhook secret: 256 random bits in URL-safe base64."""
     return secrets.token_urlsafe(32)
 
 

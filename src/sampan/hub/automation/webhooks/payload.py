@@ -1,6 +1,6 @@
 """A webhook's request: Docker Hub's payload, and its headers. Pure.
 
-X-Hub-Event          push, or test (the button)
+X-Hub-Event          push, or test for a test delivery
 X-Hub-Delivery       the delivery's id: the same for every retry, so receivers can deduplicate
 X-Hub-Signature-256  sha256=HMAC of the body with the webhook's secret, as GitHub writes it
 """
@@ -27,7 +27,11 @@ class Push(Struct, frozen=True):
 
 
 def make_payload(repository: HubRepository, push: Push, *, base_url: str, automated: bool) -> str:
-    """Make the JSON that reports a push; `automated` says that a build source is linked."""
+    """Make the JSON that reports a push: `push_data`, an empty `callback_url`, and `repository`.
+
+    Times are Unix seconds. `automated` says that a build source is linked, and is sent as
+    `is_trusted`.
+    """
     path = repository.path
     payload: dict[str, Any] = {
         "push_data": {

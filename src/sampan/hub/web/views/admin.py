@@ -128,6 +128,7 @@ def change_user(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_user(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the path's user and whether their email address is confirmed. Raises UserNotFound."""
     account = _get_user(request, connection)
     confirmed = links.is_confirmed(connection, account)
     return request.render("person.html", tab="users", account=account, confirmed=confirmed)

@@ -88,6 +88,7 @@ def _get_linked_repository(request: WebRequest, connection: Connection) -> HubRe
 
 @rerender_on_error(show, InvalidArgument)
 def set_rules(request: WebRequest, connection: Connection) -> ViewResult:
+    """Replace the build rules with the form's rows, and write an audit entry."""
     repository = _get_linked_repository(request, connection)
     sources.set_rules(connection, repository.id, read_rules(request.form))
     return request.redirect_to_repository(repository, _SETTINGS_PATH)
@@ -95,6 +96,7 @@ def set_rules(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show, InvalidArgument)
 def set_arguments(request: WebRequest, connection: Connection) -> ViewResult:
+    """Replace the build arguments with the form's NAME=value lines, stored encrypted."""
     repository = _get_linked_repository(request, connection)
     sealer = request.services.automation.sealer
     arguments = sources.parse_arguments(request.form["arguments"])

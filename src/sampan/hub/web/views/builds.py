@@ -92,7 +92,7 @@ def _get_build(
 
 
 async def show(request: WebRequest) -> ViewResult:
-    """Render one build's page, and stream its log until the build ends."""
+    """Render one build's page; for a pending or running build, stream its log until it ends."""
 
     def load(connection: Connection) -> tuple[partial[Page], AutomatedBuild]:
         visible, build = _get_build(request, connection)

@@ -23,6 +23,7 @@ ROLE_LABELS = {
 
 
 async def show_new(request: WebRequest) -> ViewResult:
+    """Render the form for a new organisation. Raises SignInRequired."""
     request.require_account()
     return request.render("new_organisation.html")
 
@@ -120,7 +121,11 @@ def set_two_factor_required(request: WebRequest, connection: Connection) -> View
 
 @rerender_on_error(show_settings, InvalidArgument, Conflict)
 def remove(request: WebRequest, connection: Connection) -> ViewResult:
-    """Delete the organisation if the form confirms its name."""
+    """Delete the organisation if the form confirms its name, and redirect home.
+
+    Owners only. A wrong name, remaining repositories or a replication rule that uses the name
+    re-render the settings with the error.
+    """
     organisation = request.require_ownership(connection)
     if request.form["confirm"] != organisation.name:
         raise InvalidArgument("type the organisation's name to remove it")

@@ -10,6 +10,7 @@ _INTERVAL_LABELS = {"0": "Once", "1": "Every hour", "6": "Every 6 hours", "24": 
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render all replication rules and the form for a new rule. Administrators only."""
     request.require_administrator()
     copy_rules = rules.list_rules(connection)
     return request.render("copies.html", tab="copies", rules=copy_rules, hours=_INTERVAL_LABELS)

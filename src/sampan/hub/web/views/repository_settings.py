@@ -53,6 +53,7 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_settings(request: WebRequest, connection: Connection) -> ViewResult:
+    """Render the repository's settings. Requires the edit right."""
     render = make_repository_renderer(
         request, connection, request.require_right(connection), "/settings"
     )
@@ -112,7 +113,11 @@ def transfer(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_settings, InvalidField)
 async def remove(request: WebRequest) -> ViewResult:
-    """Delete the repository and its unfinished uploads if the form confirms its name."""
+    """Delete the repository and its unfinished uploads, and redirect home.
+
+    Requires the delete right. Re-renders the settings with an error unless the form confirms the
+    repository's name or path.
+    """
 
     def delete_repository(connection: Connection) -> list[str]:
         repository = request.require_right(connection, Right.DELETE).repository
@@ -152,7 +157,10 @@ async def remove_tags(request: WebRequest) -> ViewResult:
 
 
 def remove_untagged(request: WebRequest, connection: Connection) -> ViewResult:
-    """Release untagged images from the quota; they are collected when their lease expires."""
+    """Release untagged images from the quota; they are collected when their lease expires.
+
+    Requires the right to delete tags. Redirects to the tag list.
+    """
     repository = request.require_right(connection, Right.DELETE_TAGS).repository
     releases.release_manifests(
         connection, repository.id, releases.list_untagged(connection, repository.id)

@@ -68,7 +68,7 @@ def show(request: WebRequest, connection: Connection, **preview: Any) -> ViewRes
 
 @rerender_on_error(show, InvalidArgument, field="immutable")
 def save_immutable(request: WebRequest, connection: Connection) -> ViewResult:
-    """Save the patterns of immutable tags, after showing once which tags they match.
+    """Save the patterns of immutable tags, after a preview of the tags that they match.
 
     Clearing them needs no preview.
     """

@@ -32,7 +32,7 @@ def show(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show, users.UserNotFound, Conflict)
 def set_collaborator(request: WebRequest, connection: Connection) -> ViewResult:
-    """Set or remove a collaborator's role on the repository."""
+    """Set or remove a collaborator's role, audit it, and redirect. Requires the edit right."""
     repository = request.require_right(connection).repository
     account = users.get(connection, request.form["name"].lower())
     teams.set_collaborator(connection, repository.id, account, _parse_role(request.form["role"]))
@@ -40,7 +40,7 @@ def set_collaborator(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def set_team(request: WebRequest, connection: Connection) -> ViewResult:
-    """Set or remove a team's role on the repository."""
+    """Set or remove a team's role, audit it, and redirect. Requires the edit right."""
     repository = request.require_right(connection).repository
     team = teams.get(
         connection, organisations.get(connection, repository.namespace), request.form["team"]

@@ -45,7 +45,11 @@ class OidcViews:
         )
 
     async def begin_login(self, request: WebRequest) -> ViewResult:
-        """Send the browser to the company's OpenID Connect sign-in page."""
+        """Redirect to the OpenID provider's sign-in page, to return to the local path `?next=`.
+
+        Sets the state cookie. If the provider is unavailable, renders the sign-in form with the
+        error.
+        """
         return await self._redirect_to_provider(
             request, next_path=sanitize_redirect_path(request.query("next", "/"))
         )

@@ -21,6 +21,7 @@ def show_all(request: WebRequest, connection: Connection) -> ViewResult:
 
 @rerender_on_error(show_all, InvalidArgument, AlreadyExists)
 def create(request: WebRequest, connection: Connection) -> ViewResult:
+    """Create the form's team, write an audit entry, and redirect to the team's page."""
     organisation = request.require_ownership(connection)
     team = teams.create(connection, organisation, request.form["team"], request.form["description"])
     return request.redirect(f"/u/{organisation.name}/teams/{team.name}", note="saved")
@@ -55,6 +56,7 @@ def set_member(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def remove(request: WebRequest, connection: Connection) -> ViewResult:
+    """Delete the path's team, write an audit entry, and redirect to the list of teams."""
     organisation = request.require_ownership(connection)
     teams.remove(connection, teams.get(connection, organisation, request.get_path_param("team")))
     return request.redirect(f"/u/{organisation.name}/teams", note="removed")

@@ -33,6 +33,7 @@ def _compute_expiry_ns(days: str) -> int | None:
 
 
 def _parse_scope(text: str) -> TokenScope:
+    """Parse a token scope such as "repo:read". Raises InvalidArgument for an unknown scope."""
     try:
         return TokenScope(text)
     except ValueError:
@@ -94,7 +95,7 @@ def remove(request: WebRequest, connection: Connection) -> ViewResult:
 def show_organisation_tokens(
     request: WebRequest, connection: Connection, new_token: str = ""
 ) -> ViewResult:
-    """Render the organisation's access tokens, as `show` does."""
+    """Render the organisation's newest 500 tokens, and `new_token` if given. Owners only."""
     organisation = request.require_ownership(connection)
     return make_organisation_renderer(request, organisation, "tokens")(
         "organisation_tokens.html",
@@ -127,7 +128,7 @@ def create_organisation_token(request: WebRequest, connection: Connection) -> Vi
 
 
 def set_organisation_token_enabled(request: WebRequest, connection: Connection) -> ViewResult:
-    """Enable or disable an organisation access token."""
+    """Enable or disable an organisation access token, audit it, and redirect. Owners only."""
     organisation = request.require_ownership(connection)
     enabled = request.form["on"] == "yes"
     organisation_tokens.edit(
@@ -137,7 +138,7 @@ def set_organisation_token_enabled(request: WebRequest, connection: Connection) 
 
 
 def remove_organisation_token(request: WebRequest, connection: Connection) -> ViewResult:
-    """Revoke an organisation access token."""
+    """Revoke an organisation access token, audit it, and redirect. Owners only."""
     organisation = request.require_ownership(connection)
     organisation_tokens.remove(connection, organisation, request.get_path_param("id"))
     return request.redirect(f"/u/{organisation.name}/tokens", note="token-removed")

@@ -33,7 +33,10 @@ def show(
 
 
 async def begin_setup(request: WebRequest) -> ViewResult:
-    """Start setting up two-factor codes, and show the secret with its QR code."""
+    """Start setting up two-factor codes, and show the secret with its QR code.
+
+    Reuses a pending secret. Raises Conflict if two-factor authentication is already enabled.
+    """
     account = request.require_account()
     codes = request.services.second_step.codes
     secret = await request.write(codes.begin_setup, account)
