@@ -16,11 +16,13 @@ from sampan.oci.reference import parse_reference
 
 class ContextImage(Struct, frozen=True):
     """A named context that refers to an image."""
+
     reference: str
 
 
 class NamedFiles(Struct, frozen=True):
     """A named context that is a directory of files."""
+
     context: BuildContext
 
 

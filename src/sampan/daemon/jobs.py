@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 class JobAccess(Struct, frozen=True):
     """Entry points that load the job service on first use."""
+
     handlers: dict[str, Handler]  # for the gRPC service
     restore: Callable[[JobDefinition], Awaitable[None]]
     put: Callable[[str, JobSpec | None], Awaitable[None]]

@@ -37,6 +37,7 @@ MONITOR_EXIT_TIMEOUT_S = 2
 
 class Mechanisms(Struct, frozen=True, kw_only=True):
     """The low-level services on which the container operations are built."""
+
     tasks: TaskService
     layout: CgroupLayout
     facts: HostLimits

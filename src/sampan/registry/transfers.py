@@ -32,6 +32,7 @@ class SharedTransfer(Generic[Progress, Result]):
 
     def start(self, work: TransferFunction[Progress, Result]) -> None:
         """Run `work` in a new task, passing it `publish` and `resources`."""
+
         async def run() -> Result:
             return await work(self.publish, self.resources)
 

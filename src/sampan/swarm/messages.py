@@ -97,6 +97,7 @@ class LogsWanted(DownMessage, frozen=True, kw_only=True, tag="logswanted"):
 
 class LogsUnwanted(DownMessage, frozen=True, kw_only=True, tag="logsunwanted"):
     """Cancels a log subscription."""
+
     subscription: str
 
 

@@ -107,6 +107,7 @@ class VolumeBusy(Conflict):
 
 class VolumeLocator:
     """Handles the peer calls that locate, claim and copy moving volumes."""
+
     def __init__(self, store: Store) -> None:
         self._store = store
 

@@ -43,6 +43,7 @@ class ReceivedCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 class _SentRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The last transfer to a node: its ID (`mark`), and the files' signatures by path."""
+
     mark: str
     signatures: dict[str, int]
 

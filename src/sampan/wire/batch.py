@@ -15,4 +15,5 @@ class WantedContainer(Wire, frozen=True, kw_only=True):
 
 class BringUpRequest(Wire, frozen=True, kw_only=True):
     """The containers to create and start in one request."""
+
     Containers: list[WantedContainer]

@@ -164,6 +164,7 @@ def _is_expected_to_run(container: ContainerDefinition) -> bool:
 
 class EngineRestorer:
     """Restores the objects and files of a backup index that are missing from this engine."""
+
     def __init__(
         self,
         session: BackupSession,

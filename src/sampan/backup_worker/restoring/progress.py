@@ -25,6 +25,7 @@ def make_item_name(tree: SavedTree, parts: Sequence[str] = ()) -> str:
 
 class RestoreProgress:
     """The running restore's progress. `resumed` has the items of its earlier attempts, by name."""
+
     def __init__(self, session: BackupSession, backup: str) -> None:
         self._session = session
         self._backup = backup

@@ -76,6 +76,7 @@ class SessionResources(Struct, frozen=True, kw_only=True):
 
 class SessionServices:
     """The gRPC services that give the engine access to a build's local resources."""
+
     def __init__(self, resources: SessionResources) -> None:
         self._resources = resources
 

@@ -18,6 +18,7 @@ _INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9_-]+")
 
 class TaskVolumes:
     """The volume definitions of one task, collected while its mounts are converted."""
+
     def __init__(self, project: Project, report: ConversionReport) -> None:
         self._project = project
         self._report = report

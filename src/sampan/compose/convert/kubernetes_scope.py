@@ -15,6 +15,7 @@ NODE_PORT = "NodePort"
 
 class KubernetesScope:
     """One conversion's source, report, and allocators of unique object names."""
+
     def __init__(
         self, source: ConversionSource, service_type: str, *, volumes_at_root: bool = False
     ) -> None:

@@ -24,6 +24,7 @@ class _Node(Generic[T]):
 
 class PathRules(Generic[T]):
     """A table of rules by path pattern, stored as a trie."""
+
     def __init__(self, patterns: Mapping[str, T]) -> None:
         self._root: _Node[T] = _Node()
         for pattern, rule in patterns.items():

@@ -90,6 +90,7 @@ class TreeOptions(LightRecord, frozen=True, kw_only=True):
 
 class TreeLoader:
     """Loads and merges Compose files, caching their documents and `extends` bases."""
+
     def __init__(self, options: TreeOptions, diagnostics: LoadDiagnostics) -> None:
         self._options = options
         self._diagnostics = diagnostics

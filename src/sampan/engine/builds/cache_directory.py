@@ -36,6 +36,7 @@ class EngineDirectory(Struct, frozen=True):
 
     def read_chunks(self, digest: Digest) -> AsyncIterator[bytes]:
         """Yield a blob's content, without verifying it. Iteration fails for an invalid digest."""
+
         def read(out: BlockingSink) -> None:
             with (self.root / blob_path(parse_digest(digest))).open("rb") as source:
                 shutil.copyfileobj(source, out)

@@ -86,6 +86,7 @@ async def read_store(store: BlobStore, manifest: Digest) -> CacheDocument:
 
 async def _write_blob(store: BlobStore, data: bytes, media_type: str) -> Descriptor:
     """Write `data` to the store under its digest, and return its descriptor."""
+
     async def chunks() -> AsyncIterator[bytes]:
         yield data
 

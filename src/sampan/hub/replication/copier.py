@@ -30,6 +30,7 @@ class _Document(msgspec.Struct, frozen=True):
 
 class ImageReplicator:
     """Copies tags between two repositories. `list_children` gives the digests in an index."""
+
     def __init__(
         self,
         source: Repository,

@@ -66,6 +66,7 @@ class FormFields(dict[str, str]):
 
 class Page(Struct, frozen=True):
     """A template and its values, to be rendered after the transaction."""
+
     visit: "WebRequest"
     template: str
     values: dict[str, Any]

@@ -21,6 +21,7 @@ def make_backup_routes(
     service: BackupService, coverage: BackupCoverage, pauses: BackupPauses
 ) -> list[EngineRoute]:
     """Return the routes under /backups: jobs, restore steps, pauses, claims and status."""
+
     async def run_job(kind: JobKind, call: EngineCall) -> web.StreamResponse:
         """Begin a backup job of this kind, and stream its JSON lines."""
         lines = await service.begin(kind, await call.body(BackupRequest))

@@ -36,6 +36,7 @@ def make_network_routes(
     networks: NetworksBackend, connector: UpdateAwareOperations
 ) -> list[EngineRoute]:
     """Return the /networks routes; removed networks go to the trash."""
+
     async def create(_call: EngineCall, request: NetworkCreate) -> NetworkCreated:
         return await networks.create(request)
 

@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 # small batches are combined up to these limits
 MAX_BATCH_LINES = 2000
 MAX_BATCH_BYTES = 64 << 10
-MAX_QUEUED_BATCHES = 4 # per subscription
+MAX_QUEUED_BATCHES = 4  # per subscription
 
 LogBatchQueue = asyncio.Queue[Sequence[TaskLogLine] | str | None]
 

@@ -32,6 +32,7 @@ class TaskRecords:
 
     async def load(self) -> list[TaskRecord]:
         """Return all records, sorted by task id. Raises OSError or msgspec.DecodeError."""
+
         def read() -> list[bytes]:
             return [path.read_bytes() for path in sorted(self._directory.glob("*.json"))]
 
@@ -40,6 +41,7 @@ class TaskRecords:
 
     async def save(self, record: TaskRecord) -> None:
         """Write the task's record, creating the directory if needed. Raises OSError."""
+
         def write() -> None:
             self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             write_atomic(self._directory / f"{record.task.id}.json", msgspec.json.encode(record))

@@ -26,7 +26,7 @@ from sampan.swarm.messages import (
 )
 
 BATCH_DELAY_NS = NANOS // 50  # changes within this time are sent together
-MAX_MISSED_HEARTBEATS = 3 # then the session expires
+MAX_MISSED_HEARTBEATS = 3  # then the session expires
 KEEPALIVE_NS = 5 * NANOS
 
 

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_S = 1.0
 SINGLE_MEMBER_INTERVAL_S = 5.0
-MAX_RETRANSMISSIONS = 4 # the delay starts at 0.2 s and doubles
+MAX_RETRANSMISSIONS = 4  # the delay starts at 0.2 s and doubles
 
 
 class SilentPeers(Collaborator):

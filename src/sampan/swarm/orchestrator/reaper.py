@@ -97,6 +97,7 @@ def _can_delete(task: Task) -> bool:
 
 class HistoryReaper(Reconciler[SlotKey]):
     """Deletes the oldest finished tasks of each slot. Keys are slot keys."""
+
     def list_initial_keys(self) -> Iterable[SlotKey]:
         """Return the keys (a service's slot or node) of all tasks, to plan at the start."""
         return {get_slot_key(task) for task in self.tables.all(Task)}

@@ -27,6 +27,7 @@ MAX_WEBHOOKS = 20
 
 class Webhook(Struct, frozen=True):
     """A webhook. `creator` is its holder: the account or organisation whose rights it uses."""
+
     id: int
     repository_id: int
     name: str
