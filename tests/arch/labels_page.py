@@ -23,8 +23,8 @@ SHORT_KEYS = {  # directly under `x-sampan`, with the settings that they stand f
 
 def format_values(name: str) -> str:
     known = KNOWN_LABELS[PREFIX + name]
-    words = ", ".join(f"`{word}`" for word in known.words)
-    return "; ".join(filter(None, [words, known.form]))
+    words = ", ".join(f"`{word}`" for word in known.choices)
+    return "; ".join(filter(None, [words, known.syntax]))
 
 
 def format_row(*cells: str) -> str:
@@ -36,7 +36,7 @@ def list_label_lines() -> Iterator[str]:
         yield from ("", f"## {topic}", "")
         yield from ("| label | applies to | values | default | effect |", "|---|---|---|---|---|")
         for name, text in texts.items():
-            places = ", ".join(KNOWN_LABELS[PREFIX + name].places)
+            places = ", ".join(KNOWN_LABELS[PREFIX + name].object_types)
             default = text.default and f"`{text.default}`"
             yield format_row(
                 f"`{PREFIX}{name}`", places, format_values(name), default, text.meaning

@@ -65,7 +65,7 @@ def lines() -> Iterator[str]:
         if setting.field in SECTIONS:
             yield from ("", f"## {SECTIONS[setting.field]}", "")
             yield from ("| key | default | meaning |", "|---|---|---|")
-        about = setting.about + ("" if setting.flag else " (no flag)")
+        about = setting.description + ("" if setting.flag else " (no flag)")
         if setting.kind in EXAMPLES and (
             setting.kind is not SettingKind.MAP or "log" in setting.key
         ):

@@ -73,7 +73,7 @@ def test_the_labels_in_examples_are_valid():
     labels = dict(re.findall(r"(org\.sampan\.\S+)=(\S+)", text))
     assert labels
     for key, value in read_labels(labels).items():
-        assert check_labels({key: value}, KNOWN_LABELS[key].places[0]) == []
+        assert check_labels({key: value}, KNOWN_LABELS[key].object_types[0]) == []
 
 
 def test_all_examples_and_labels_are_shown(helps):

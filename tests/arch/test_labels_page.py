@@ -68,7 +68,7 @@ def test_examples_and_defaults_are_valid():
         label = PREFIX + name
         if label != DOMAIN_LOGIN:  # its example is a form, so that nobody copies a known password
             for value in filter(None, (text.example, text.default)):
-                assert check_labels({label: value}, KNOWN_LABELS[label].places[0]) == []
+                assert check_labels({label: value}, KNOWN_LABELS[label].object_types[0]) == []
 
 
 def test_the_page_has_the_keys_that_compose_takes(tmp_path):

@@ -54,7 +54,7 @@ class Night:
     """One engine with a receiver, a registry and a folder. Commands wait while it restarts."""
 
     def __init__(self, engine, inbox, registry, folder, calm="4s"):
-        self.calm_s = parse_recorder_settings({"calm": calm}).calm_s
+        self.calm_s = parse_recorder_settings({"calm": calm}).cooldown_s
         self.engine = engine
         self.inbox = inbox
         self.registry = registry

@@ -28,8 +28,8 @@ class Phase:
 
 
 def _read_meters(swarm):
-    planned = sum(part.planned for part in swarm.parts if isinstance(part, Reconciler))
-    checks = sum(part.checks for part in swarm.parts if isinstance(part, Scheduler))
+    planned = sum(part.planned_count for part in swarm.parts if isinstance(part, Reconciler))
+    checks = sum(part.check_count for part in swarm.parts if isinstance(part, Scheduler))
     return time.process_time(), asyncio.get_running_loop().time(), planned + checks
 
 

@@ -48,7 +48,7 @@ class Users:
 
     def __init__(self):
         self.by_image = {}
-        self.removing = asyncio.Lock()
+        self.removal_lock = asyncio.Lock()
 
     def use(self, image, container_id, *, running=False):
         self.by_image.setdefault(image.id, []).append(ImageUser(container_id, running))
@@ -70,12 +70,12 @@ class ImageEngine:
         self.log = EventLog()
         self.users = Users()
         self.events = ImageEvents(self.log)
-        self.garbage = garbage or GarbageCollector(**stores, active=tuple)
+        self.garbage = garbage or GarbageCollector(**stores, list_active=tuple)
         self.registries = Registries(settings or RegistrySettings())
         self.trash = Trash(
             documents=storage.open_documents("trash"),
             snapshots=self.snapshots,
-            homes=root / "containers",
+            containers_dir=root / "containers",
             directory=root / ".trash",
             limits=parse_limits({}),
             workers=self.workers,
@@ -91,14 +91,14 @@ class ImageEngine:
         self.pruner = ImagePruner(
             **telling, remover=self.remover, exclusions=self.spared, users=self.users
         )
-        archives = RemoteArchives(ArchiveFetchLimits(silence_s=0.5, max_bytes=1 << 20))
+        archives = RemoteArchives(ArchiveFetchLimits(idle_s=0.5, max_bytes=1 << 20))
         self.importer = Importer(**telling, archives=archives, tagger=self.tagger)
         self.loader = Loader(**telling)
         self.saver = Saver(**telling)
         resolver = ManifestResolver(self.registries)
         self.puller = Puller(**telling, resolver=resolver, fetcher=LayerFetcher(**stores))
         pushed = PushedBlobs(storage.open_documents("pushed"))
-        self.pusher = Pusher(**telling, registries=self.registries, pushed=pushed)
+        self.pusher = Pusher(**telling, registries=self.registries, pushed_blobs=pushed)
 
     async def close(self):
         await self.registries.close()

@@ -49,12 +49,12 @@ def measure_source(
         users=sorted(source.users),
         excluded=[path.removeprefix(source.path) for path in source.excluded],
         patterns=source.patterns,
-        disk="" if source.volume else find_mount(Path(source.path)).point,
+        disk="" if source.volume else find_mount(Path(source.path)).mount_point,
     )
-    max_bytes = 0 if source.volume or source.is_expected else MAX_IMPLICIT_SOURCE_BYTES
+    max_bytes = 0 if source.volume or source.has_no_size_limit else MAX_IMPLICIT_SOURCE_BYTES
     rescan(tree, max_bytes=0 if full_scan else max_bytes, on_entry=on_entry)
     if 0 < max_bytes < tree.size_bytes:
-        source.lack = "it has more than 10 GB, and needs an explicit --include or --exclude"
+        source.error = "it has more than 10 GB, and needs an explicit --include or --exclude"
     return tree
 
 
@@ -71,8 +71,12 @@ def plan_index(
     trees = []
     for source in sources:
         index.aliases |= dict.fromkeys(source.names, source.path)
-        tree = None if source.left_out or source.lack else measure_source(source, on_entry=on_entry)
-        if tree and not source.lack:
+        tree = (
+            None
+            if source.skip_reason or source.error
+            else measure_source(source, on_entry=on_entry)
+        )
+        if tree and not source.error:
             trees.append(tree)
             for name in (name for name in source.names if not is_within(name, [engine.data_root])):
                 record_parents(index.parents, name)
@@ -108,14 +112,14 @@ def warn_about_omissions(
     """
     warnings = explain_ignored_dumps(engine) + list_swarm_omissions(client, trees)
     for source in sources:
-        if source.left_out == REASON_REMOTE_COMPOSE_FILE:
+        if source.skip_reason == REASON_REMOTE_COMPOSE_FILE:
             warnings.append(
                 f"{source.path} isn't on this machine, so only its containers are saved"
             )
         warnings += [
             f"a label can't exclude the pattern {pattern}: move it to --exclude"
-            for pattern in sorted(source.idle_patterns)
-            if not source.left_out
+            for pattern in sorted(source.ignored_patterns)
+            if not source.skip_reason
         ]
     for warning in warnings:
         send(warning=f"Warning: {warning}")

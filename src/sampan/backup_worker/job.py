@@ -148,7 +148,7 @@ class BackupJob:
         new_key_file = self._directory / "new-key"
         overrides = self._request.settings
         check_paths(settings, overrides, fetch_engine_data(self._client))
-        if is_new := bool(settings.repository) and not settings.key:
+        if is_new_key := bool(settings.repository) and not settings.key:
             settings = replace(
                 settings, key=read_record(new_key_file, str) or secrets.token_urlsafe(32)
             )
@@ -158,9 +158,9 @@ class BackupJob:
         connect = restic.open_or_create if "repository" in overrides else restic.list_snapshots
         with ThreadPoolExecutor(1) as pool:  # the files are scanned meanwhile
             snapshots = pool.submit(connect)
-            if is_new or overrides.keys() & {"repository", "key"}:
+            if is_new_key or overrides.keys() & {"repository", "key"}:
                 snapshots.result()  # these settings are stored only if they work
-            if is_new:
+            if is_new_key:
                 send(text=_NEW_KEY_MESSAGE.format(settings.key))
             write_record(self._settings_file, settings)
             new_key_file.unlink(missing_ok=True)

@@ -29,7 +29,7 @@ class StepCounter:
 
     def __init__(self, *, shows_bytes: bool) -> None:
         self.total = self._current_step = 0
-        self._shows_bytes = shows_bytes
+        self._shows_progress = shows_bytes
         self._last_report_s = 0.0
 
     def begin(self, text: str) -> None:
@@ -40,7 +40,7 @@ class StepCounter:
 
     def report_progress(self, done_bytes: int, total_bytes: int = 0) -> None:
         """Send "DONE of TOTAL", or only "DONE", as progress if enabled; at most once a second."""
-        if self._shows_bytes and time.monotonic() > self._last_report_s + _PROGRESS_INTERVAL_S:
+        if self._shows_progress and time.monotonic() > self._last_report_s + _PROGRESS_INTERVAL_S:
             self._last_report_s = time.monotonic()
             suffix = f" of {format_human_size(max(total_bytes, done_bytes))}" if total_bytes else ""
             send(progress=format_human_size(done_bytes) + suffix)

@@ -39,7 +39,7 @@ _INHERITED_ENV = ("PATH", "HOME", "TZ", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 AbortCheck = Callable[[], None]  # called while restic runs; raises to abort it
 
 
-class ResticFailed(Unavailable):
+class ResticError(Unavailable):
     """restic exited with an error. Before 0.17, only the message distinguishes errors."""
 
     def __init__(self, subcommand: str, stderr: str) -> None:
@@ -171,7 +171,7 @@ class Restic:
     ) -> Generator[bytes, None, None]:
         """Run restic with `stdin_chunks` as stdin, yield its output, and log the call.
 
-        Closing the generator kills restic. Raises ResticFailed, except for an incomplete `backup`,
+        Closing the generator kills restic. Raises ResticError, except for an incomplete `backup`,
         or Unavailable after `stall_timeout_s` without progress.
         """
         self._stderr_lines = deque(maxlen=20)
@@ -214,18 +214,18 @@ class Restic:
             command = shlex.join(args)[:300]
             send(log=fields("backup.restic", command=command, status=status, seconds=elapsed_s))
         if status and (args[0], status) != ("backup", _STATUS_INCOMPLETE):
-            raise ResticFailed(
+            raise ResticError(
                 args[0], " ".join(self._stderr_lines) or f"exited with status {status}"
             )
 
     def run(self, *args: str, check_abort: AbortCheck = lambda: None) -> bytes:
-        """Run a command and return its output. Raises ResticFailed."""
+        """Run a command and return its output. Raises ResticError."""
         return b"".join(self._stream(args, check_abort=check_abort))
 
     def _run_with_timeout(self, *args: str) -> bytes:
         """Run a command that may be the first to reach the repository, and return its output.
 
-        Raises Unavailable after `_CONNECT_TIMEOUT_S`, and ResticFailed.
+        Raises Unavailable after `_CONNECT_TIMEOUT_S`, and ResticError.
         """
         deadline = time.monotonic() + _CONNECT_TIMEOUT_S
 
@@ -245,10 +245,10 @@ class Restic:
         """
         try:
             self._run_with_timeout("init")
-        except ResticFailed as init_error:
+        except ResticError as init_error:
             try:
                 return self.list_snapshots()
-            except ResticFailed:
+            except ResticError:
                 if "already" in init_error.message:
                     raise
                 raise init_error from None
@@ -297,7 +297,7 @@ class Restic:
         """Create a snapshot of the paths, except for what matches the `excluded` patterns.
 
         `on_progress` receives the bytes read. Unreadable files are reported in the result. Raises
-        ResticFailed, or Unavailable after `stall_timeout_s` without progress.
+        ResticError, or Unavailable after `stall_timeout_s` without progress.
         """
         result = ResticBackupResult()
         roots = set(paths)
@@ -338,7 +338,7 @@ class Restic:
                     result.snapshot = line.snapshot_id[:8] or result.snapshot
                 time.sleep(0 if result.snapshot else _BATCH_DELAY_S)
         if not result.snapshot:
-            raise ResticFailed("backup", " ".join(self._stderr_lines) or "no snapshot was made")
+            raise ResticError("backup", " ".join(self._stderr_lines) or "no snapshot was made")
         result.saved -= unread
         return result
 
@@ -347,7 +347,7 @@ class Restic:
     ) -> ResticBackupResult:
         """Save the chunks as a one-file snapshot; no snapshot is created if `chunks` raises.
 
-        Raises ResticFailed if restic fails or stores a different number of bytes.
+        Raises ResticError if restic fails or stores a different number of bytes.
         """
         args = ["backup", "--json", "--quiet", "--host", self.host, "--tag", ",".join(tags)]
         result = ResticBackupResult()
@@ -360,7 +360,7 @@ class Restic:
         out = b"".join(self._stream([*args, "--stdin", "--stdin-filename", name], feed()))
         last = _decode_line(out.strip().rpartition(b"\n")[2])
         if not last.snapshot_id or last.total_bytes_processed != result.size_bytes:
-            raise ResticFailed(
+            raise ResticError(
                 "backup", f"{name} wasn't stored completely {' '.join(self._stderr_lines)}"
             )
         result.snapshot = last.snapshot_id[:8]
@@ -369,7 +369,7 @@ class Restic:
     def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
         """Yield the content of a file in a snapshot; `name` has no leading slash.
 
-        Iteration raises ResticFailed if restic fails.
+        Iteration raises ResticError if restic fails.
         """
         return self._stream(["dump", "--no-lock", self._resolve_id(snapshot), f"/{name}"])
 

@@ -91,5 +91,5 @@ def _list_missing(backup: ResticSnapshot) -> set[str]:
     """
     # The first release didn't record what was missing.
     unknown = "" if backup.tag_values["problems"] == "0" else backup.id
-    lacks = set(backup.tag_values.get("lacks", unknown).split("+")) - {""}
-    return lacks | backup.lost_parts | backup.changed_parts
+    missing = set(backup.tag_values.get("lacks", unknown).split("+")) - {""}
+    return missing | backup.lost_parts | backup.changed_parts

@@ -29,7 +29,7 @@ class TreeScan(Struct):
     entries: int = 0
     size_bytes: int = 0
     disk_bytes: int = 0
-    sign: int | None = 0
+    signature: int | None = 0
     has_data: bool = False
     failure: str = ""
 
@@ -38,7 +38,7 @@ class TreeScan(Struct):
         tree.entries = self.entries
         tree.size_bytes = self.size_bytes
         tree.disk_bytes = self.disk_bytes
-        tree.sign = self.sign
+        tree.sign = self.signature
         tree.has_data = self.has_data
 
 
@@ -88,7 +88,7 @@ def scan_tree(
         if 0 < max_bytes < scan.size_bytes:
             break
     scan.has_data &= bool(scan.size_bytes) or not os.path.isfile(root)  # noqa: PTH113 - never raises
-    scan.sign = None if errors else signature % 2**63
+    scan.signature = None if errors else signature % 2**63
     if error := next((error for error in errors if error.errno not in GONE_ERRNOS), None):
         scan.has_data = True
         scan.failure = explain_unread(error.filename or root, root, str(error.strerror).lower())
@@ -107,7 +107,7 @@ def rescan(
         tree.stored, tree.get_exclusions(tree.stored), check_abort, max_bytes, on_entry
     )
     scan.copy_to(tree)
-    return scan.sign is None or scan.sign != before
+    return scan.signature is None or scan.signature != before
 
 
 def _walk(

@@ -147,7 +147,7 @@ def _render_setting(key: str, value: str) -> str:
     return f'"{key}": {value}' if value in ("true", "false") else f'"{key}": "{value}"'
 
 
-def adopt_site_files(index: BackupIndex, directory: str) -> None:
+def copy_site_files(index: BackupIndex, directory: str) -> None:
     """Copy restored domain files into this engine's domains directory, unless they exist.
 
     Creates the directory if needed, and reports each copy to the client.

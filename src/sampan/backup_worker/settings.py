@@ -87,7 +87,7 @@ def check_paths(
     if directory and not Path(directory, "keys").is_dir():
         sources = list_sources(engine, replace(settings, repository=""))
         paths = [
-            source.path for source in sources if not source.left_out and source.path != directory
+            source.path for source in sources if not source.skip_reason and source.path != directory
         ]
         for path in [os.path.realpath(engine.data_root), *paths]:
             if is_within(path, [directory]):

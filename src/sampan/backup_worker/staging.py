@@ -66,12 +66,12 @@ def find_top_directory(work_dir: Path, target: Path) -> Path | None:
 
     Returns None if `work_dir` is on that file system, or if there is no such directory.
     """
-    is_mount = find_mount(target).point == str(target)
+    is_mount = find_mount(target).mount_point == str(target)
     candidates = [target, *target.parents] if is_mount else target.parents
     nearest = next(directory for directory in candidates if directory.is_dir()).resolve()
-    point = find_mount(nearest).point
+    point = find_mount(nearest).mount_point
     device = nearest.stat().st_dev
-    if (point, device) == (find_mount(work_dir).point, work_dir.stat().st_dev):
+    if (point, device) == (find_mount(work_dir).mount_point, work_dir.stat().st_dev):
         return None
     for directory in reversed([nearest, *nearest.parents]):
         is_same = directory.is_relative_to(point) and directory.stat().st_dev == device

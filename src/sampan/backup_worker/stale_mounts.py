@@ -33,11 +33,11 @@ class StaleMount(Struct, frozen=True):
     container: str
     path: str
     holds_data: bool
-    is_folder: bool = True
+    is_directory: bool = True
 
     @property
     def reason(self) -> str:
-        kind = "directory" if self.is_folder else "file"
+        kind = "directory" if self.is_directory else "file"
         return f"{self.container} uses a different {kind} than the one now at {self.path}"
 
 

@@ -104,7 +104,7 @@ class Builder(StoreUser, kw_only=True):
                 platform=spec.platform or host_platform(),
                 network_mode=spec.host.NetworkMode,
                 hostname=spec.build_args.get(HOSTNAME_ARGUMENT) or spec.hostname,
-                step_mounts=StepMounts(workspaces, self.cache_mounts, namespace, spec.lent),
+                step_mounts=StepMounts(workspaces, self.cache_mounts, namespace, spec.secrets),
                 entitlements=spec.entitlements,
             )
             solver = Solver(self.cache, use_cache=spec.use_cache)

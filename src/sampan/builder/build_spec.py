@@ -22,7 +22,7 @@ from sampan.wire.containers import HostSettings
 class BuildSpec(Struct, frozen=True, kw_only=True):
     """The parameters of one build.
 
-    For RUN steps, `host` has the limits, network mode, extra hosts and shm size, `lent` has the
+    For RUN steps, `host` has the limits, network mode, extra hosts and shm size, `secrets` has the
     client's secrets and SSH agents, and `entitlements` has the granted privileges. An empty
     `hostname` gives each step its own.
 
@@ -44,8 +44,8 @@ class BuildSpec(Struct, frozen=True, kw_only=True):
     inline_cache: bool = False
     platform: Platform | None = None
     host: HostSettings = field(default_factory=HostSettings)
-    named: Mapping[str, NamedContext] = field(default_factory=dict)
-    lent: ClientSecrets = field(default_factory=ClientSecrets)
+    named_contexts: Mapping[str, NamedContext] = field(default_factory=dict)
+    secrets: ClientSecrets = field(default_factory=ClientSecrets)
     entitlements: frozenset[str] = frozenset()
     excluded: Callable[[str], bool] | None = None
     hostname: str = ""

@@ -18,14 +18,14 @@ DEVICE = "device"
 DEFAULT_ALLOWED = frozenset({NETWORK_HOST, DEVICE})  # without configuration, as in dockerd
 
 
-class NotEntitled(InvalidArgument):
+class EntitlementNotGranted(InvalidArgument):
     """An entitlement that the client hasn't granted."""
 
     def __init__(self, entitlement: str) -> None:
         super().__init__(f"{entitlement} is not allowed")
 
 
-class NotGrantable(InvalidArgument):
+class EntitlementNotAllowed(InvalidArgument):
     def __init__(self, entitlement: str) -> None:
         super().__init__(
             f"granting entitlement {entitlement} is not allowed by build daemon configuration"
@@ -47,12 +47,12 @@ def check_grants(granted: Iterable[str], allowed: frozenset[str]) -> None:
         if name not in {NETWORK_HOST, INSECURE, DEVICE} or (equals and name != DEVICE):
             raise UnknownEntitlement(text)
         if name not in allowed:
-            raise NotGrantable(name)
+            raise EntitlementNotAllowed(name)
 
 
 def check_step(granted: frozenset[str], *, host_network: bool, insecure: bool) -> None:
     """Raise EntitlementNotGranted if a step needs an entitlement that is not in `granted`."""
     if host_network and NETWORK_HOST not in granted:
-        raise NotEntitled(NETWORK_HOST)
+        raise EntitlementNotGranted(NETWORK_HOST)
     if insecure and INSECURE not in granted:
-        raise NotEntitled(INSECURE)
+        raise EntitlementNotGranted(INSECURE)

@@ -29,8 +29,8 @@ class StepMount(Struct, frozen=True, kw_only=True):
     target: str
     source: Path | None = None
     readonly: bool = False
-    guarded: bool = False
-    shifted: bool = False
+    restricted: bool = False
+    id_mapped: bool = False
     size_bytes: int = 0
 
 
@@ -61,9 +61,9 @@ class ExecStep(Struct, frozen=True, kw_only=True):
     mounts: tuple[StepMount, ...] = ()
     network: str = ""
     hostname: str = ""
-    own: StepOverrides | None = None
+    overrides: StepOverrides | None = None
     terminal: bool = False  # only in an InteractiveContainer
-    talk: StdioHandler | None = None
+    stdio_handler: StdioHandler | None = None
 
 
 class ContainerProcess(Protocol):

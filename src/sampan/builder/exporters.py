@@ -33,7 +33,7 @@ class ImageLayer(Struct, frozen=True):
 
     diff_id: Digest
     blob: Descriptor
-    told: History
+    history: History
 
 
 class StepRecord(Struct, frozen=True, kw_only=True):
@@ -80,7 +80,7 @@ def store_stack(
     stacked = msgspec.structs.replace(
         spec,
         rootfs=RootFS(diff_ids=tuple(layer.diff_id for layer in layers)),
-        history=(*(layer.told for layer in layers), *spec.history),
+        history=(*(layer.history for layer in layers), *spec.history),
     )
     blobs = tuple(layer.blob for layer in layers)
     return ImageState(images.add(stacked, blobs, size_bytes=size_bytes, built_here=True))

@@ -20,22 +20,22 @@ class ContextImage(Struct, frozen=True):
     reference: str
 
 
-class NamedFiles(Struct, frozen=True):
+class ContextFiles(Struct, frozen=True):
     """A named context that is a directory of files."""
 
     context: BuildContext
 
 
-class NamedState(Struct, frozen=True):
+class ContextState(Struct, frozen=True):
     """A named context that is the result of another build."""
 
     state: ImageState
 
 
-NamedContext = ContextImage | NamedFiles | NamedState
+NamedContext = ContextImage | ContextFiles | ContextState
 
 
-class FilesAsBase(InvalidArgument):
+class DirectoryAsBaseImage(InvalidArgument):
     def __init__(self, name: str) -> None:
         super().__init__(f"the named context {name} is a directory and can't be a base image")
 

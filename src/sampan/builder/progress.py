@@ -29,7 +29,7 @@ class StepStarted(Struct, frozen=True):
     number: int
     total: int
     text: str
-    place: str = ""
+    prefix: str = ""
     where: SourceRange | None = None
     digest: str = ""
 
@@ -38,7 +38,7 @@ class CacheUsed(Struct, frozen=True):
     pass
 
 
-class Changed(enum.Enum):
+class ChangedInput(enum.Enum):
     """The kind of input that made a step differ from its last build."""
 
     NEVER_CACHED = "never cached before"
@@ -56,14 +56,14 @@ class Changed(enum.Enum):
     SETTING = "setting changed"
 
 
-class Reason(Struct, frozen=True):
+class MissReason(Struct, frozen=True):
     """One cause of a cache miss; `name` is the file, variable, image or setting.
 
     `before` and `after` are its values if they are short and cannot contain a secret, and otherwise
     empty.
     """
 
-    changed: Changed
+    changed: ChangedInput
     name: str = ""
     before: str = ""
     after: str = ""
@@ -72,7 +72,7 @@ class Reason(Struct, frozen=True):
 class CacheMissed(Struct, frozen=True):
     """The step is rebuilt; `reasons` is nonempty, with the most relevant first."""
 
-    reasons: tuple[Reason, ...]
+    reasons: tuple[MissReason, ...]
 
 
 class StepFailed(Struct, frozen=True):
@@ -82,7 +82,7 @@ class StepFailed(Struct, frozen=True):
     cancelled: bool = False
 
 
-class Running(Struct, frozen=True):
+class StepContainerStarted(Struct, frozen=True):
     """A step's container starts, real or as the classic builder reports it; `id` has 64 digits."""
 
     id: str
@@ -95,7 +95,7 @@ class ProgramOutput(Struct, frozen=True):
     is_stderr: bool = False
 
 
-class RunEnded(Struct, frozen=True):
+class StepContainerRemoved(Struct, frozen=True):
     """A step's container was removed."""
 
     id: str
@@ -107,7 +107,7 @@ class StepResult(Struct, frozen=True):
     image_id: str
 
 
-class Triggers(Struct, frozen=True):
+class TriggersStarted(Struct, frozen=True):
     """The base has this many ONBUILD triggers, which run now."""
 
     count: int
@@ -124,7 +124,7 @@ class UserNotice(Struct, frozen=True):
     is_warning: bool = False
 
 
-class LintFound(Struct, frozen=True):
+class LintReported(Struct, frozen=True):
     """A lint warning; `rule` is the rule's name and `detail` its description."""
 
     rule: str
@@ -133,7 +133,7 @@ class LintFound(Struct, frozen=True):
     where: SourceRange
 
 
-class Pulling(Struct, frozen=True):
+class PullProgress(Struct, frozen=True):
     """A pull progress message, passed through."""
 
     message: Mapping[str, Any]
@@ -144,15 +144,15 @@ Event = (
     | CacheUsed
     | CacheMissed
     | StepFailed
-    | Running
+    | StepContainerStarted
     | ProgramOutput
-    | RunEnded
+    | StepContainerRemoved
     | StepResult
-    | Triggers
+    | TriggersStarted
     | StageFinished
     | UserNotice
-    | LintFound
-    | Pulling
+    | LintReported
+    | PullProgress
 )
 
 

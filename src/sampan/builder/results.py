@@ -45,12 +45,12 @@ class ImageState(Struct, frozen=True):
 class FailedStepState(ImageState, frozen=True):
     """The files that a failed step left on top of `image`, for inspection only."""
 
-    left: ChainId | None = None
+    failed_chain_id: ChainId | None = None
 
     @property
     def chain_id(self) -> ChainId | None:
         """Return the chain id of the snapshot that the failed step left behind."""
-        return self.left
+        return self.failed_chain_id
 
 
 class SourceFiles(Struct, frozen=True):

@@ -17,7 +17,7 @@ from sampan.builder import progress
 from sampan.builder.cache.keys import CacheKey, StepLocation
 from sampan.builder.cache.records import SolvedStep, StepCache
 from sampan.builder.graph import LayerOp, Operation, Vertex
-from sampan.builder.progress import BuildEmit, Changed, Emit, Reason
+from sampan.builder.progress import BuildEmit, ChangedInput, Emit, MissReason
 from sampan.builder.results import VertexResult
 from sampan.errors import NotFound, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
@@ -115,7 +115,7 @@ class Solver:
         key = await vertex.op.key(inputs)
         result = None
         if key is not None and not use_cache:
-            emit(progress.CacheMissed((Reason(Changed.NO_CACHE),)))
+            emit(progress.CacheMissed((MissReason(ChangedInput.NO_CACHE),)))
         elif key is not None:
             if (result := await self._cache.find(key, step)) is not None:
                 self.steps.append(SolvedStep(key, step, result))
@@ -137,7 +137,7 @@ class Solver:
 
         Returns None if there is no such layer, it was removed, or `op` is not a LayerOp.
         """
-        layer = await self._cache.find_layer(key.apart) if key.apart else None
+        layer = await self._cache.find_layer(key.layer_key) if key.layer_key else None
         if layer is None or not isinstance(op, LayerOp):
             return None
         try:

@@ -40,7 +40,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import BuildEmit, Emit, StepStarted
 from sampan.builder.results import ImageState, require_state
 from sampan.builder.solver import STEPS_PER_YIELD, Solver
-from sampan.builder.stage_sources import StageEnd, StageSources
+from sampan.builder.stage_sources import StageResultOp, StageSources
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.oci.platform import host_platform
@@ -67,17 +67,17 @@ class _SharedState(Struct, frozen=True, kw_only=True):
     scope: GlobalScope
     scopes: dict[int, StageScope]
     sources: StageSources
-    places: StepNumbers
-    parts: StepTools
+    step_numbers: StepNumbers
+    tools: StepTools
     solver: Solver
     total: int
-    begin: Callable[[Vertex], object]
-    need: Callable[[int], object]
+    solve_early: Callable[[Vertex], object]
+    start_stage: Callable[[int], object]
 
     def make_label(self, number: int, step: kinds.Instruction) -> StepStarted:
         """Build the progress label of the instruction that is step `number` of the build."""
         where = step.where if step.where.first_line else None
-        return StepStarted(number, self.total, step.text, self.places.get_prefix(step), where)
+        return StepStarted(number, self.total, step.text, self.step_numbers.get_prefix(step), where)
 
     def open_scope(self, stage: DockerfileStage) -> StageScope:
         """Create a stage's scope, store it in `scopes`, and return it.
@@ -91,9 +91,9 @@ class _SharedState(Struct, frozen=True, kw_only=True):
         return scope
 
 
-def make_lint_event(warning: LintWarning) -> progress.LintFound:
+def make_lint_event(warning: LintWarning) -> progress.LintReported:
     rule = warning.rule
-    return progress.LintFound(rule.name, warning.message, rule.description, warning.where)
+    return progress.LintReported(rule.name, warning.message, rule.description, warning.where)
 
 
 class StageBuilds:
@@ -140,7 +140,9 @@ class StageBuilds:
         if self._failure is not None:
             raise self._failure
         target = builds[-1]
-        return BuiltStage(state=self._sources.ends[self._target].state.result(), base=target.base)
+        return BuiltStage(
+            state=self._sources.stage_results[self._target].state.result(), base=target.base
+        )
 
     def _lint(self) -> None:
         """Emit the Dockerfile's lint warnings; raise LintFailed if they count as errors.
@@ -180,12 +182,12 @@ class StageBuilds:
             scope=self._scope,
             scopes={},
             sources=self._sources,
-            places=StepNumbers(self._file, bases),
-            parts=self._tools,
+            step_numbers=StepNumbers(self._file, bases),
+            tools=self._tools,
             solver=self._solver,
             total=number + sum(sizes) + len(labels),
-            begin=self._solve_early,
-            need=self._start_unplanned_stage,
+            solve_early=self._solve_early,
+            start_stage=self._start_unplanned_stage,
         )
         self._shared = shared
         self._planned = {stage.index for stage in stages}
@@ -226,7 +228,7 @@ class StageBuilds:
         On failure or cancellation, cancel the waiters, emit StepFailed and re-raise. The build's
         first error is kept in `_failure`.
         """
-        future = self._sources.ends[build.stage.index].state
+        future = self._sources.stage_results[build.stage.index].state
         try:
             state = await build.run()
         except asyncio.CancelledError:
@@ -286,7 +288,7 @@ class _StageBuild:
         base = shared.sources.resolve_base(stage)
         self.base = state = require_state(await shared.solver.solve(base, self.emit))
         self._check_platform(stage, state)
-        lowering = Lowering(base, state.spec, shared.open_scope(stage), shared.parts)
+        lowering = Lowering(base, state.spec, shared.open_scope(stage), shared.tools)
         if not self._lower_triggers(lowering, state.spec.config.OnBuild or ()):
             self.emit(progress.StepResult(state.identity))
         for instruction in self._instructions:
@@ -295,7 +297,7 @@ class _StageBuild:
             if self._number % STEPS_PER_YIELD == 0:
                 await asyncio.sleep(0)
         for other in {other: None for vertex in lowering.chain for other in vertex.inputs[1:]}:
-            shared.begin(other)
+            shared.solve_early(other)
         use_cache = not {stage.name, str(stage.index)} & shared.spec.no_cache_stages
         await shared.solver.solve_chain(lowering.chain, self._steps, self.emit, use_cache=use_cache)
         state = require_state(await shared.solver.solve(lowering.last, self.emit))
@@ -315,7 +317,7 @@ class _StageBuild:
         if image is None or stage.base.platform or not image.spec.architecture:
             return
         image_platform = image.spec.platform
-        expected = self._shared.parts.platform
+        expected = self._shared.tools.platform
         if (image_platform.os, image_platform.architecture) != (expected.os, expected.architecture):
             name = self._shared.bases[stage.index]
             rule = LintRule.InvalidBaseImagePlatform
@@ -339,8 +341,8 @@ class _StageBuild:
 
         def find_source(name: str) -> Vertex:
             vertex = shared.sources.resolve_source(name, index, triggered=triggered)
-            if triggered and isinstance(vertex.op, StageEnd):
-                shared.need(shared.sources.ends.index(vertex.op))
+            if triggered and isinstance(vertex.op, StageResultOp):
+                shared.start_stage(shared.sources.stage_results.index(vertex.op))
             return vertex
 
         try:
@@ -368,7 +370,7 @@ class _StageBuild:
         Emits TriggersStarted with their number. Only the last trigger shows its result.
         """
         if triggers:
-            self.emit(progress.Triggers(len(triggers)))
+            self.emit(progress.TriggersStarted(len(triggers)))
         for number, trigger in enumerate(triggers, 1):
             lowering.label = None
             lowering.shows_result = number == len(triggers)

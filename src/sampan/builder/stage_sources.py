@@ -11,19 +11,19 @@ from sampan.builder.dockerfile.stages import DockerfileStage
 from sampan.builder.graph import Uncached, Vertex
 from sampan.builder.lower.scope import GlobalScope
 from sampan.builder.named_contexts import (
+    ContextFiles,
     ContextImage,
-    FilesAsBase,
+    DirectoryAsBaseImage,
     NamedContext,
-    NamedFiles,
     NamedSources,
 )
 from sampan.builder.ops.source import (
-    BadFrom,
     BaseImages,
     BuildContext,
     ContextSource,
     ExistingState,
     ImageSource,
+    InvalidFromFlag,
 )
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
@@ -33,7 +33,7 @@ from sampan.oci.platform import Platform, parse_platform
 SCRATCH = "scratch"
 
 
-class StageEnd(Uncached):
+class StageResultOp(Uncached):
     """An operation that waits for another stage's result. It is cancelled if that stage fails."""
 
     def __init__(self) -> None:
@@ -55,10 +55,10 @@ class StageSources:
         self._base_images = base_images
         self._context = Vertex(ContextSource(context, include_all=False), shows_result=False)
         self._full_context = Vertex(ContextSource(context, include_all=True), shows_result=False)
-        self._named = NamedSources(spec.named)
+        self._named = NamedSources(spec.named_contexts)
         self._images: dict[str, Vertex] = {}
-        self.ends = [StageEnd() for _ in self._file.stages]
-        self._end_vertices = [Vertex(op, shows_result=False) for op in self.ends]
+        self.stage_results = [StageResultOp() for _ in self._file.stages]
+        self._result_vertices = [Vertex(op, shows_result=False) for op in self.stage_results]
 
     def list_base_names(self) -> list[str]:
         """Return the expanded base names of all stages, "" for one that can't be expanded."""
@@ -74,19 +74,19 @@ class StageSources:
         """Return the vertex that a stage's FROM names.
 
         The order is: named context, earlier stage, scratch, image. Raises InvalidArgument for a
-        blank name, and FilesAsBase if the named context is a directory.
+        blank name, and DirectoryAsBaseImage if the named context is a directory.
         """
         name = self._scope.expand(stage.base.base)
         if not name:
             raise InvalidArgument(f"base name ({stage.base.base}) should not be blank")
         named = self._named.find(name)
-        if isinstance(named, NamedFiles):
-            raise FilesAsBase(name)
+        if isinstance(named, ContextFiles):
+            raise DirectoryAsBaseImage(name)
         if named is not None:
             return self._lower_named(named)
         earlier = self._file.find_earlier(name, stage.index)
         if earlier is not None:
-            return self._end_vertices[earlier.index]
+            return self._result_vertices[earlier.index]
         if name == SCRATCH:
             return Vertex(ExistingState(), shows_result=False)
         platform = self._spec.platform
@@ -116,7 +116,7 @@ class StageSources:
         match named:
             case ContextImage():
                 return self._get_image(named.reference, self._spec.platform)
-            case NamedFiles():
+            case ContextFiles():
                 return Vertex(
                     ContextSource(named.context, include_all=include_all), shows_result=False
                 )
@@ -127,7 +127,7 @@ class StageSources:
         """Return the vertex for `--from=name` in the stage `before`; for "", the build context.
 
         The order is: named context, earlier stage, image. With `triggered` (ONBUILD), a context
-        includes all its files. Raises BadFrom for an invalid stage index.
+        includes all its files. Raises InvalidFromFlag for an invalid stage index.
         """
         if not name:
             return self._full_context if triggered else self._context
@@ -136,7 +136,7 @@ class StageSources:
             return self._lower_named(named, include_all=triggered)
         earlier = self._file.find_source(name, before)
         if earlier is not None:
-            return self._end_vertices[earlier.index]
+            return self._result_vertices[earlier.index]
         if name.isdecimal():
-            raise BadFrom(name, "index out of bounds")
+            raise InvalidFromFlag(name, "index out of bounds")
         return self._get_image(name, self._spec.platform, is_from_flag=True)

@@ -48,7 +48,7 @@ _STEP_TMPFS = mounts.KernelMount(
 )
 
 
-class SecretMissing(NotFound):
+class BuildSecretNotFound(NotFound):
     def __init__(self, name: str) -> None:
         super().__init__(f"secret {name}: not found")
 
@@ -75,9 +75,9 @@ class PlannedMount(Struct, frozen=True):
 class ReadyMounts(Struct):
     mounts: list[StepMount] = field(default_factory=list)
     env: dict[str, str] = field(default_factory=dict)
-    kept: dict[int, Workspace] = field(default_factory=dict)  # results, by output number
+    outputs: dict[int, Workspace] = field(default_factory=dict)  # results, by output number
     caches: dict[str, Path] = field(default_factory=dict)  # acquired caches, by key
-    written: dict[str, Workspace] = field(default_factory=dict)  # by target
+    writable_binds: dict[str, Workspace] = field(default_factory=dict)  # by target
 
 
 def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
@@ -114,7 +114,7 @@ class StepMounts:
         """Yield a step's mounts and variables; unmount and release everything at the end.
 
         The mounts are sorted by the depth of their targets. Raises MountSourceNotFound,
-        SecretMissing, NotFound.
+        BuildSecretNotFound, NotFound.
         """
         ready = ReadyMounts()
         if not planned:
@@ -128,7 +128,9 @@ class StepMounts:
                     ready, planned_mount.mount, source, tmpfs / str(number), stack
                 )
                 if planned_mount.output is not None:  # of a writable bind of a state
-                    ready.kept[planned_mount.output] = ready.written[planned_mount.mount.target]
+                    ready.outputs[planned_mount.output] = ready.writable_binds[
+                        planned_mount.mount.target
+                    ]
             ready.mounts.sort(key=lambda mount: mount.target.count("/"))
             yield ready
 
@@ -173,7 +175,7 @@ class StepMounts:
                     target=mount.target,
                     source=path,
                     readonly=mount.readonly,
-                    shifted=not _is_plain_directory(mount, source),
+                    id_mapped=not _is_plain_directory(mount, source),
                 )
             case MountKind.CACHE:
                 path = await self._acquire_cache(ready, mount, source, mount_path, stack)
@@ -215,7 +217,7 @@ class StepMounts:
                 self._workspaces.writable(state, for_container=True)
             )
             root = work.path
-            ready.written[mount.target] = work
+            ready.writable_binds[mount.target] = work
         return await self._workers.run(_pin_path, root, mount.source, mount_path)
 
     async def _copy_context(self, mount: RunMount, tree: FileTree, stack: AsyncExitStack) -> Path:
@@ -275,13 +277,13 @@ class StepMounts:
     ) -> StepMount | None:
         """Provide a secret as a variable, a read-only file or both; return the mount, if any.
 
-        The default mode is 0400. A missing secret is skipped, or raises SecretMissing if required.
-        Raises InvalidArgument above 500 KiB.
+        The default mode is 0400. A missing secret is skipped, or raises BuildSecretNotFound if
+        required. Raises InvalidArgument above 500 KiB.
         """
         value = await self._client_secrets.secrets.get(mount.id)
         if value is None:
             if mount.required:
-                raise SecretMissing(mount.id)
+                raise BuildSecretNotFound(mount.id)
             return None
         if len(value) > _MAX_SECRET_BYTES:
             raise InvalidArgument(f"invalid secret size {len(value)}: {mount.id}")
@@ -292,7 +294,7 @@ class StepMounts:
         await self._workers.run(mount_path.write_bytes, value)
         await self._workers.run(self._set_owner_and_mode, mount_path, mount, 0o400)
         return StepMount(
-            target=mount.target, source=mount_path, readonly=True, guarded=True, shifted=True
+            target=mount.target, source=mount_path, readonly=True, restricted=True, id_mapped=True
         )
 
     async def _prepare_agent(self, ready: ReadyMounts, mount: RunMount) -> StepMount | None:
@@ -308,7 +310,7 @@ class StepMounts:
             return None
         await self._workers.run(self._set_owner_and_mode, socket, mount, 0o600)
         ready.env.setdefault(_AGENT_VARIABLE, mount.target)
-        return StepMount(target=mount.target, source=socket, guarded=True, shifted=True)
+        return StepMount(target=mount.target, source=socket, restricted=True, id_mapped=True)
 
     def _set_owner_and_mode(self, path: Path, mount: RunMount, mode: int) -> None:
         """Set the owner and mode that the mount asks for; the defaults are root and `mode`.
@@ -316,7 +318,7 @@ class StepMounts:
         The owner is mapped to host IDs if steps run in a user namespace.
         """
         owner = (mount.uid or 0, mount.gid or 0)
-        ids = self._workspaces.ids
+        ids = self._workspaces.id_map
         os.chown(path, *(ids.to_host(*owner) if ids else owner))
         path.chmod(mode if mount.mode is None else mount.mode & 0o7777)
 

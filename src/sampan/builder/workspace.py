@@ -34,7 +34,7 @@ from sampan.builder.files.trees import FileTree
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import random_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux import mounts
 from sampan.linux.beneath import open_target_beneath, resolve_beneath
 from sampan.linux.file_owner import act_as
@@ -54,14 +54,14 @@ def make_snapshot_key() -> SnapshotKey:
     return SnapshotKey(f"build-{random_id()}")
 
 
-class Workspace(Collaborator):
+class Workspace(BaseComponent):
     """One mounted snapshot. Methods without `async` block."""
 
     owner: "Workspaces"
     state: ImageState
     path: Path
     key: SnapshotKey = field(default_factory=make_snapshot_key)
-    ids: IdMap | None = None  # the user namespace of the processes that use the files
+    id_map: IdMap | None = None  # the user namespace of the processes that use the files
     _committed: bool = False
     _extra_lowers: tuple[str, ...] = ()
     _stubs: list[str] = field(default_factory=list)
@@ -94,7 +94,7 @@ class Workspace(Collaborator):
 
     def acting_as_root(self) -> AbstractContextManager[None]:
         """Return a context in which the calling thread creates files as the step's root user."""
-        return act_as(self.ids.root if self.ids else None)
+        return act_as(self.id_map.root if self.id_map else None)
 
     def add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
         """Create the missing mount points, given as (path, is_directory), before anything runs.
@@ -126,7 +126,7 @@ class Workspace(Collaborator):
         self._extra_lowers = extra_lowers
         # Volatile is safe: a crashed build's snapshot is deleted, and a committed layer is synced.
         snapshots = self.owner.snapshots
-        snapshot_mounts = snapshots.mounts(self.key, volatile=True, shifted=self.ids is not None)
+        snapshot_mounts = snapshots.mounts(self.key, volatile=True, shifted=self.id_map is not None)
         if extra_lowers:
             # Provide the runtime's mount points from below the image's layers, so that they do not
             # end up in the step's layer.
@@ -241,7 +241,7 @@ class Workspaces(StoreUser, kw_only=True):
     _scaffold_lock: threading.Lock = field(default_factory=threading.Lock)
 
     @property
-    def ids(self) -> IdMap | None:
+    def id_map(self) -> IdMap | None:
         """The id mapping of the user namespace that steps run in, if there is one."""
         return self.snapshots.shifted_ids
 
@@ -255,7 +255,9 @@ class Workspaces(StoreUser, kw_only=True):
         container.
         """
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix="rootfs-", dir=self.scratch))
-        work = Workspace(self, state, path, ids=self.ids if as_rootfs or for_container else None)
+        work = Workspace(
+            self, state, path, id_map=self.id_map if as_rootfs or for_container else None
+        )
         try:
             if as_rootfs:
                 scaffold = await self.workers.run(self._ensure_scaffold)
@@ -353,7 +355,7 @@ class Workspaces(StoreUser, kw_only=True):
         """Return the lowest-layer directory of runtime mount points, creating it on first use."""
         with self._scaffold_lock:
             if self._scaffold is None:
-                with act_as(self.ids.root if self.ids else None):
+                with act_as(self.id_map.root if self.id_map else None):
                     self._scaffold = self._make_scaffold()
             return self._scaffold
 

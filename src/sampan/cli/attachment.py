@@ -98,12 +98,12 @@ class AttachSession:
             if not data:
                 return
 
-    def _send_input(self, report_start: Callable[[], None]) -> None:
+    def _send_input(self, on_started: Callable[[], None]) -> None:
         """Forward stdin to the container until EOF or the detach keys are pressed.
 
         EOF half-closes the connection; the detach keys abort it. An OSError ends the copy silently.
         """
-        report_start()
+        on_started()
         keys = self._make_detach_keys()
         try:
             while data := os.read(STDIN_FD, CHUNK_BYTES):
@@ -131,7 +131,7 @@ def attach_and_wait(
     client: Client,
     container: str,
     streams: Collection[str],
-    begin: Callable[[ExitWait], object],
+    start: Callable[[ExitWait], object],
     *,
     tty: bool,
     signals: bool,
@@ -162,7 +162,7 @@ def attach_and_wait(
         )
     exit_wait = exit_wait or ExitWait(client, container, auto_remove=auto_remove)
     try:
-        begin(exit_wait)
+        start(exit_wait)
         if session is not None:
             if tty and sys.stdout.isatty():
                 from sampan.cli.signals import monitor_tty_size

@@ -96,7 +96,7 @@ class Exit(SampanError):
         self.status = status
 
 
-def check_terminal(needed: object) -> None:
+def check_terminal(is_required: object) -> None:
     """Raise Exit if `is_required` is true and stdin is not a terminal."""
-    if needed and not sys.stdin.isatty():
+    if is_required and not sys.stdin.isatty():
         raise Exit(1, "the input device is not a TTY")

@@ -14,7 +14,7 @@ import shutil
 from pathlib import Path
 
 from sampan.cli.config import DEFAULT_CONTEXT
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.client.transport import EngineAddress, TlsFiles
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic

@@ -19,7 +19,7 @@ TIMEOUT_S = 60
 _NOT_FOUND_MESSAGE = "credentials not found in native keychain"
 
 
-class HelperFailed(Internal):
+class HelperError(Internal):
     """A credential helper's failure; `action` is a word such as "getting"."""
 
     def __init__(self, *, action: str, error: str, out: str) -> None:
@@ -28,13 +28,13 @@ class HelperFailed(Internal):
 
 
 def get(name: str, key: str) -> Auth:
-    """Return a registry's credentials from the helper `name`, or {}. Raises HelperFailed.
+    """Return a registry's credentials from the helper `name`, or {}. Raises HelperError.
 
     The keys are `serveraddress`, and either `identitytoken` or `username` and `password`.
     """
     try:
         response = _decode_output(_run_helper(name, "get", "getting", key))
-    except HelperFailed as error:
+    except HelperError as error:
         if error.out == _NOT_FOUND_MESSAGE:
             return {}
         raise
@@ -48,29 +48,29 @@ def get(name: str, key: str) -> Auth:
 
 
 def store(name: str, key: str, user: str, secret: str) -> None:
-    """Give a registry's credentials to the helper `name`. Raises HelperFailed."""
+    """Give a registry's credentials to the helper `name`. Raises HelperError."""
     entry = {"ServerURL": key, "Username": user, "Secret": secret}
     _run_helper(name, "store", "storing", encode(entry))
 
 
 def erase(name: str, key: str) -> None:
-    """Remove a registry's credentials from the helper `name`, if any. Raises HelperFailed."""
+    """Remove a registry's credentials from the helper `name`, if any. Raises HelperError."""
     try:
         _run_helper(name, "erase", "erasing", key)
-    except HelperFailed as error:
+    except HelperError as error:
         if error.out != _NOT_FOUND_MESSAGE:
             raise
 
 
 def list_registries(name: str) -> list[str]:
-    """Return the registries that the helper `name` has credentials for. Raises HelperFailed."""
+    """Return the registries that the helper `name` has credentials for. Raises HelperError."""
     return sorted(_decode_output(_run_helper(name, "list", "listing", "")))
 
 
 def _run_helper(name: str, subcommand: str, action: str, stdin: str) -> bytes:
     """Run `docker-credential-NAME SUBCOMMAND` with `stdin` as input, and return its stdout.
 
-    Raises HelperFailed if the helper cannot start, times out or exits with a nonzero status.
+    Raises HelperError if the helper cannot start, times out or exits with a nonzero status.
     """
     import subprocess
 
@@ -85,19 +85,19 @@ def _run_helper(name: str, subcommand: str, action: str, stdin: str) -> bytes:
         )
     except FileNotFoundError:
         reason = f'exec: "{program}": executable file not found in $PATH'
-        raise HelperFailed(action=action, error=reason, out="") from None
+        raise HelperError(action=action, error=reason, out="") from None
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise HelperFailed(action=action, error=str(error), out="") from error
+        raise HelperError(action=action, error=str(error), out="") from error
     if result.returncode != 0:
         out = result.stdout.decode(errors="replace").strip()
-        raise HelperFailed(action=action, error=f"exit status {result.returncode}", out=out)
+        raise HelperError(action=action, error=f"exit status {result.returncode}", out=out)
     return result.stdout
 
 
 def _decode_output(text: bytes) -> dict[str, object]:
-    """Decode a helper's JSON object; {} if empty or not an object. Raises HelperFailed."""
+    """Decode a helper's JSON object; {} if empty or not an object. Raises HelperError."""
     try:
         response = decode(text) if text.strip() else {}
     except NotJson as error:
-        raise HelperFailed(action="reading", error=str(error), out="") from error
+        raise HelperError(action="reading", error=str(error), out="") from error
     return response if isinstance(response, dict) else {}

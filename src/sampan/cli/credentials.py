@@ -64,7 +64,7 @@ def store_credentials(
 ) -> bool:
     """Store a login, save config.json, and return whether a credential helper was used.
 
-    An `identity_token` is stored instead of the password. Raises HelperFailed, or InvalidArgument
+    An `identity_token` is stored instead of the password. Raises HelperError, or InvalidArgument
     if config.json is malformed.
     """
     import binascii
@@ -89,7 +89,7 @@ def erase_credentials(config: ConfigFile, key: str, legacy_keys: list[str]) -> N
     """Remove a registry's login from its credential helper and from config.json.
 
     `legacy_keys` are legacy forms of the key, which are also removed from the file. Raises
-    HelperFailed.
+    HelperError.
     """
     if helper := find_helper(config, key):
         helpers.erase(helper, key)
@@ -101,7 +101,7 @@ def erase_credentials(config: ConfigFile, key: str, legacy_keys: list[str]) -> N
 
 
 def get_auth(config: ConfigFile, key: str) -> Auth:
-    """Return the credentials for a registry's key, or {}. Raises HelperFailed.
+    """Return the credentials for a registry's key, or {}. Raises HelperError.
 
     DOCKER_AUTH_CONFIG takes precedence. `auths` is used only if no credential helper is configured;
     without an exact key there, an entry for the same host matches.
@@ -132,7 +132,7 @@ def get_auth(config: ConfigFile, key: str) -> Auth:
 
 
 def find_credentials(config: ConfigFile, reference: Reference) -> Credentials:
-    """Return the credentials for talking to the image's registry directly. Raises HelperFailed."""
+    """Return the credentials for talking to the image's registry directly. Raises HelperError."""
     from sampan.registry.keychain import Credentials
 
     auth = get_auth(config, get_auth_key(reference.name))

@@ -5,7 +5,7 @@ Docker runs an inspect template over typed values first: nil slices print as `[]
 map, so the names of the maps are listed here.
 """
 
-from sampan.cli.hints import Mapping
+from sampan.cli.type_hints import Mapping
 from sampan.lib.gotemplate.values import GoStruct, NilList, NilMap
 
 MAP_FIELDS = frozenset(

@@ -7,7 +7,7 @@ layer, redrawn in place on a terminal) and `progressDetail`, `error`, `aux`.
 import time
 
 from sampan.cli.command import Exit
-from sampan.cli.hints import Any, Iterable, TextIO
+from sampan.cli.type_hints import Any, Iterable, TextIO
 from sampan.lib.units import format_human_size
 
 BAR_WIDTH = 50

@@ -2,7 +2,7 @@
 
 import os
 
-from sampan.cli.hints import Iterator
+from sampan.cli.type_hints import Iterator
 from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.lib.tar.writer import encode_header

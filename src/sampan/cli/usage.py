@@ -16,7 +16,7 @@ from sampan.cli.command_table import (
     read_row,
 )
 from sampan.cli.commands.help.sections import list_help_sections
-from sampan.cli.hints import Iterable, Sequence
+from sampan.cli.type_hints import Iterable, Sequence
 from sampan.lib.text.flags import Flag
 from sampan.lib.text.optionlines import format_option, lay_out_options
 
@@ -62,14 +62,14 @@ def _format_flag_help(flag: Flag) -> str:
     `shown_default` takes precedence over the real default. The default of a string flag is quoted.
     """
     if flag.shown_default:
-        return f"{flag.text} (default {flag.shown_default})"
+        return f"{flag.help_text} (default {flag.shown_default})"
     if flag.default in (None, "", False, 0):
-        return flag.text
+        return flag.help_text
     if flag.default is True:
-        return f"{flag.text} (default true)"
+        return f"{flag.help_text} (default true)"
     if flag.kind == "string":
-        return f'{flag.text} (default "{flag.default}")'
-    return f"{flag.text} (default {flag.default})"
+        return f'{flag.help_text} (default "{flag.default}")'
+    return f"{flag.help_text} (default {flag.default})"
 
 
 def format_flags(flags: Sequence[Flag]) -> str:

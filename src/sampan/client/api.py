@@ -24,13 +24,13 @@ API_VERSION = "1.51"
 
 
 class Hijacked:
-    """A hijacked connection; `early` holds the bytes received along with the response headers."""
+    """A hijacked connection; `buffered` holds the bytes received with the response headers."""
 
     __slots__ = ("early", "media_type", "stream")
 
-    def __init__(self, stream: SocketStream, early: bytes, media_type: str) -> None:
+    def __init__(self, stream: SocketStream, buffered: bytes, media_type: str) -> None:
         self.stream = stream
-        self.early = early
+        self.early = buffered
         self.media_type = media_type
 
 
@@ -200,8 +200,8 @@ class Client:
             expected_status=101,
             while_waiting=while_waiting,
         )
-        stream, early = response.detach_stream()
-        return Hijacked(stream, early, response.headers.get("content-type", ""))
+        stream, buffered = response.detach_stream()
+        return Hijacked(stream, buffered, response.headers.get("content-type", ""))
 
 
 def encode_body(body: object) -> bytes:

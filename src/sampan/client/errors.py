@@ -1,7 +1,7 @@
 """The failures of requests to an engine, with the messages that scripts know from Docker."""
 
 from sampan.errors import InvalidArgument, SampanError, Unavailable, Unsupported
-from sampan.lib.program_name import PROGRAM, TITLE
+from sampan.lib.program_name import PRODUCT, PROGRAM
 
 
 class EngineError(SampanError):
@@ -37,12 +37,13 @@ class EmptyName(InvalidArgument):
         super().__init__(f"invalid {resource.removesuffix('s')} name or ID: value is empty")
 
 
-class NotReachable(Unavailable):
+class DaemonUnreachable(Unavailable):
     """Nothing answers at the address."""
 
     def __init__(self, address: str) -> None:
         super().__init__(
-            f"Cannot connect to the {TITLE} daemon at {address}. Is the {PROGRAM} daemon running?",
+            f"Cannot connect to the {PRODUCT} daemon at {address}. "
+            f"Is the {PROGRAM} daemon running?",
             hint="start it with: sampan daemon",
         )
 
@@ -52,7 +53,7 @@ class SocketPermissionDenied(Unavailable):
 
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(
-            f"permission denied while trying to connect to the {TITLE} daemon socket at "
+            f"permission denied while trying to connect to the {PRODUCT} daemon socket at "
             f"{address}: {reason}",
             hint=_make_permission_hint(address.removeprefix("unix://")),
         )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import _socket
 
-from sampan.client.errors import BadHost, ConnectFailed, NotReachable, SocketPermissionDenied
+from sampan.client.errors import BadHost, ConnectFailed, DaemonUnreachable, SocketPermissionDenied
 from sampan.client.exchange import SocketStream
 
 TYPE_CHECKING = False
@@ -88,7 +88,10 @@ class EngineAddress:
 
 
 def dial(endpoint: EngineAddress) -> SocketStream:
-    """Open a stream to the engine. Raises NotReachable, SocketPermissionDenied or ConnectFailed."""
+    """Open a stream to the engine.
+
+    Raises DaemonUnreachable, SocketPermissionDenied or ConnectFailed.
+    """
     if endpoint.path:
         return SocketStream(_dial_unix(endpoint))
     if endpoint.ssh:
@@ -102,7 +105,7 @@ def dial(endpoint: EngineAddress) -> SocketStream:
 
 
 def _dial_unix(endpoint: EngineAddress) -> _socket.socket:
-    """Connect to the unix socket. Raises SocketPermissionDenied, or else NotReachable."""
+    """Connect to the unix socket. Raises SocketPermissionDenied, or else DaemonUnreachable."""
     sock = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         sock.connect(endpoint.path)
@@ -111,14 +114,14 @@ def _dial_unix(endpoint: EngineAddress) -> _socket.socket:
         raise SocketPermissionDenied(endpoint.address, str(error.strerror)) from error
     except OSError as error:
         sock.close()
-        raise NotReachable(endpoint.address) from error
+        raise DaemonUnreachable(endpoint.address) from error
     return sock
 
 
 def _dial_tcp(endpoint: EngineAddress) -> _socket.socket:
     """Connect to the first of the host's addresses that accepts, and set TCP_NODELAY.
 
-    Raises ConnectFailed if the lookup fails, and NotReachable if no address accepts.
+    Raises ConnectFailed if the lookup fails, and DaemonUnreachable if no address accepts.
     """
     try:
         addresses = _socket.getaddrinfo(endpoint.host, endpoint.port, 0, _socket.SOCK_STREAM)
@@ -135,4 +138,4 @@ def _dial_tcp(endpoint: EngineAddress) -> _socket.socket:
             continue
         sock.setsockopt(_socket.IPPROTO_TCP, _socket.TCP_NODELAY, 1)
         return sock
-    raise NotReachable(endpoint.address) from last_error
+    raise DaemonUnreachable(endpoint.address) from last_error

@@ -69,7 +69,7 @@ async def make_builds(
     cache_mounts = CacheMounts(core.instance.data_root / "cache-mounts", workers)
     copies = ContextCopies(core.instance.data_root / "contexts", workers)
     cache = BuildCache(storage.open_documents("buildcache"), storage.images, workers)
-    pushed = images.pusher.pushed
+    pushed = images.pusher.pushed_blobs
     remote = RegistryCaches(
         **storage.stores, registries=registries, fetcher=images.fetcher, pushed=pushed
     )
@@ -89,14 +89,14 @@ async def make_builds(
     await workers.run(builds.remove_leftovers)
     await workers.run(cache_mounts.remove_leftovers)
     await workers.run(copies.remove_stale)
-    cache_use = _make_cache_use(core, cache, cache_mounts, copies)
+    cache_usage = _make_cache_use(core, cache, cache_mounts, copies)
     history = BuildHistory(core.instance.data_root / "build-history", workers)
     await workers.run(history.remove_incomplete)
     return BuildWiring(
-        cache_use,
+        cache_usage,
         _make_routes(
             builds,
-            cache_use,
+            cache_usage,
             core,
             images,
             mechanisms,
@@ -118,9 +118,9 @@ def _make_executor(core: Core, mechanisms: Mechanisms) -> BuildExecutor:
         networks=mechanisms.network,
         find_process=make_pid_lookup(core.containers),
         runtimes=mechanisms.runtimes,
-        host_limits=mechanisms.facts,
+        host_limits=mechanisms.host_limits,
         layout=mechanisms.layout,
-        programs=mechanisms.programs,
+        programs=mechanisms.seccomp_programs,
         workers=core.workers,
         root=core.instance.exec_root / "build",
         get_cgroup_path=core.paths.step_cgroup,
@@ -133,7 +133,7 @@ def _make_executor(core: Core, mechanisms: Mechanisms) -> BuildExecutor:
 
 def _make_routes(
     builds: Builds,
-    cache_use: BuildCacheUsage,
+    cache_usage: BuildCacheUsage,
     core: Core,
     images: ImageWiring,
     mechanisms: Mechanisms,
@@ -151,23 +151,23 @@ def _make_routes(
         tagger=images.tagger,
         builds=builds,
         files=FilesExporter(builds=builds, sessions=sessions, workers=workers),
-        deliverer=ResultSender(**storage.stores, pusher=images.pusher, sessions=sessions),
+        sender=ResultSender(**storage.stores, pusher=images.pusher, sessions=sessions),
     )
     worker = WorkerDescription(mechanisms.network.list_host_gateways)
     bridge = Bridge(
         jobs=BuildJobs(builds, sessions),
-        posted=posted,
+        posted_uploads=posted,
         worker=worker,
         make_methods=make_methods,
         allowed=core.config.builder.entitlements,
     )
     solves = Solves(bridge=bridge, exporter=exporter, history=history)
-    services = BuildServices(solves=solves, bridge=bridge, cache=cache_use, worker=worker)
+    services = BuildServices(solves=solves, bridge=bridge, cache=cache_usage, worker=worker)
     records = RecordServices(history=history, content=storage.content, workers=workers)
     methods = {**services.methods(), **records.methods(), **extra_methods}
     legacy = LegacyBuilds(solves=solves, posted=posted)
     return [
-        *BuildRouter(builds=builds, buildkit=legacy, cache=cache_use).routes(),
+        *BuildRouter(builds=builds, buildkit=legacy, cache=cache_usage).routes(),
         *BuildKitRouter(methods=methods, sessions=sessions).routes(),
     ]
 
@@ -181,7 +181,7 @@ def _make_cache_use(
     """
     storage = core.storage
     config = core.config.builder
-    cache_use = BuildCacheUsage(
+    cache_usage = BuildCacheUsage(
         **storage.stores,
         cache=cache,
         mounts=cache_mounts,
@@ -199,6 +199,6 @@ def _make_cache_use(
             else configured_bytes
         )
         rules = config.policy or (CachePruneOptions(max_used_bytes=max_bytes),)
-        core.background.spawn(collect_cache(cache_use, rules), what="build cache collection")
-        core.background.spawn(trim_cache(cache_use), what="build cache trimming")
-    return cache_use
+        core.background.spawn(collect_cache(cache_usage, rules), what="build cache collection")
+        core.background.spawn(trim_cache(cache_usage), what="build cache trimming")
+    return cache_usage

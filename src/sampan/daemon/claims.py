@@ -30,13 +30,13 @@ _SWEPT_DIRECTORIES = (
 )
 DATA_ROOT = RootLayout(
     mode=0o700,
-    folders=(*_SWEPT_DIRECTORIES, "volumes", "build-history"),
+    directories=(*_SWEPT_DIRECTORIES, "volumes", "build-history"),
     files=(DATABASE_NAME,),  # SQLite gives its other files the same mode
     patterns=(
         *("sampan.*", "recorder.db*", "daemon.log*", "engine-id", "alerts.json", "sockets.json"),
         *(".engine-id.*", ".alerts.json.*", ".sockets.json.*", "from-docker"),
     ),
-    marked={
+    directory_markers={
         "backup": ("settings.json", "state.json"),
         "domains": ("served.json", "caddy"),
         "swarm": ("state.json", "keyring", "networks.json"),
@@ -46,7 +46,7 @@ DATA_ROOT = RootLayout(
 # All users may traverse the directory, to reach the sockets of `sampan socket create`.
 EXEC_ROOT = RootLayout(
     mode=0o711,
-    folders=("tasks", "oci", "build", "rootfs", "netns", "shm", "images"),
+    directories=("tasks", "oci", "build", "rootfs", "netns", "shm", "images"),
     patterns=(
         *("exec.lock", "zygote.sock", "backup.sock", "keeper.*", "netns-*"),
         *("shifted", "swarm", "payloads"),

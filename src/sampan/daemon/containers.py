@@ -57,7 +57,7 @@ from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.engine.sockets.listening import SocketListeners
-from sampan.engine.trash.container_trash import TrashKeeper
+from sampan.engine.trash.container_trash import ContainerTrashAdapter
 from sampan.engine.updates.gate import UpdateGate
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
@@ -83,7 +83,7 @@ if TYPE_CHECKING:
     from sampan.wire.recorder.records import Diagnosis
 
 
-class ContainerVerbs(Struct, frozen=True):
+class LifecycleOperations(Struct, frozen=True):
     """The container operations that the swarm uses to run tasks."""
 
     creator: Creator
@@ -105,12 +105,12 @@ class ContainerWiring:
         self._mechanisms = mechanisms
         self._shared = core.shared
         self._attach_hub = AttachHub()
-        self._execs = Execs(**self._shared, host_limits=mechanisms.facts)
+        self._execs = Execs(**self._shared, host_limits=mechanisms.host_limits)
         self.health = HealthChecks(
-            **self._shared, execs=self._execs, get_reactions=lambda: self.stopper
+            **self._shared, execs=self._execs, get_actions=lambda: self.stopper
         )
         self._updater = Updater(
-            **self._shared, layout=mechanisms.layout, host_limits=mechanisms.facts
+            **self._shared, layout=mechanisms.layout, host_limits=mechanisms.host_limits
         )
         self._features = self._make_features(pull)
         self._make_resources()
@@ -121,7 +121,7 @@ class ContainerWiring:
             rootfs=self.rootfs,
             images=core.storage.images,
             exec_ids=self._execs.list_running_ids,
-            apparmor_supported=mechanisms.facts.apparmor,
+            apparmor_supported=mechanisms.host_limits.apparmor,
             features=self._features,
         )
         sizes = self._inspector.measure_sizes
@@ -134,7 +134,7 @@ class ContainerWiring:
             networking=self._networking,
             files=self._etc_files,
         )
-        self.service_verbs = UpdateAwareOperations(
+        self.update_aware_operations = UpdateAwareOperations(
             **self._shared,
             stopper=self.stopper,
             pauser=Pauser(**self._shared),
@@ -219,14 +219,14 @@ class ContainerWiring:
             undoer=undoer,
             histories=histories,
             watch=watch,
-            handover=ContainerCutover(**shared, networking=self._networking),
+            cutover=ContainerCutover(**shared, networking=self._networking),
             gate=self._gate,
             requests=RunningRequests(**shared, gate=self._gate),
         )
 
     async def restore(self) -> None:
         """Load the retained tags, restore the containers, and recover interrupted updates."""
-        await self.kept_tags.load()
+        await self.retained_tags.load()
         await self.restorer.restore()
         if self._core.containers.list_hidden():
             await self.replacer.recover()
@@ -255,7 +255,7 @@ class ContainerWiring:
             background=core.background,
         )
         self.sockets = make_container_sockets(core, listeners, self._mechanisms.remapping)
-        self.kept_tags = RetainedTags(
+        self.retained_tags = RetainedTags(
             **self._shared,
             documents=core.storage.open_documents("update-tags"),
             images=core.storage.images,
@@ -264,20 +264,20 @@ class ContainerWiring:
         self._gate = UpdateGate(
             **self._shared, find_sandbox=self._mechanisms.network.get_sandbox_path
         )
-        return self.kept_tags, self.sockets, make_domain_targets(core), self._gate
+        return self.retained_tags, self.sockets, make_domain_targets(core), self._gate
 
     def _make_resources(self) -> None:
         """Make the providers of a container's mounts, network and files."""
         core = self._core
         mechanisms = self._mechanisms
         remapping = self._mechanisms.remapping
-        self.shifted_volumes = IdMappedVolumes(
-            store=mechanisms.volume_store, pins=core.paths.rootfs_mounts
+        self.idmapped_volumes = IdMappedVolumes(
+            store=mechanisms.volume_store, temp_dir=core.paths.rootfs_mounts
         )
         self.rootfs = RootFilesystems(
             **self._shared,
             snapshots=core.storage.snapshots,
-            is_shifted=self._is_shifted,
+            is_id_mapped=self._is_remapped,
             group=remapping.userns.ids.root[1] if remapping.userns else 0,
         )
         self._image_mounts = ImageMounts(
@@ -292,7 +292,7 @@ class ContainerWiring:
         )
         self._etc_files = EtcFiles(paths=core.paths, names=make_dns_settings(core.config))
 
-    def _is_shifted(self, identifier: ContainerId) -> bool:
+    def _is_remapped(self, identifier: ContainerId) -> bool:
         """Return whether the container's files have remapped owners; False until it is created."""
         container = self._core.containers.find(identifier)
         return (
@@ -317,8 +317,8 @@ class ContainerWiring:
             tasks=mechanisms.tasks,
             task_files=TaskSpecBuilder(paths=core.paths, runtimes=mechanisms.runtimes),
         )
-        keeper = TrashKeeper(**shared, trash=core.trash, volumes=mechanisms.volumes)
-        eraser = ContainerDeleter(
+        keeper = ContainerTrashAdapter(**shared, trash=core.trash, volumes=mechanisms.volumes)
+        deleter = ContainerDeleter(
             **shared, hub=self._attach_hub, rootfs=rootfs, volumes=mechanisms.volumes, trash=keeper
         )
         logs = ContainerLogs(**shared, journal=JournalReader())
@@ -326,7 +326,7 @@ class ContainerWiring:
             **shared,
             resources=resources,
             restarts=restarts,
-            deleter=eraser,
+            deleter=deleter,
             probes=self.health,
             logs=logs,
         )
@@ -336,18 +336,18 @@ class ContainerWiring:
             resources=resources,
             bundles=self._make_bundles(),
             exits=exits,
-            deleter=eraser,
+            deleter=deleter,
             restarts=restarts,
             probes=self.health,
         )
         self.stopper = stopper = Stopper(
             **shared, restarts=restarts, starter=starter, timeout_s=core.config.default_stop_timeout
         )
-        self.lifecycle = ContainerVerbs(
+        self.lifecycle = LifecycleOperations(
             creator=self._make_creator(),
             starter=starter,
             stopper=stopper,
-            remover=Remover(**shared, stopper=stopper, deleter=eraser),
+            remover=Remover(**shared, stopper=stopper, deleter=deleter),
             logs=logs,
             stats=Stats(**shared, layout=mechanisms.layout),
         )
@@ -368,14 +368,16 @@ class ContainerWiring:
             **self._shared,
             networking=self._networking,
             files=self._etc_files,
-            host_limits=mechanisms.facts,
-            seccomp=SeccompResolver(host_limits=mechanisms.facts, programs=mechanisms.programs),
+            host_limits=mechanisms.host_limits,
+            seccomp=SeccompResolver(
+                host_limits=mechanisms.host_limits, programs=mechanisms.seccomp_programs
+            ),
             init_path=mechanisms.init_path,
             default_ulimits=tuple(
                 Ulimit(Name=name, Soft=soft, Hard=hard) for name, (soft, hard) in ulimits
             ),
             remapping=mechanisms.remapping,
-            volumes=self.shifted_volumes,
+            volumes=self.idmapped_volumes,
             additions=self.additions,
         )
 
@@ -403,10 +405,10 @@ class ContainerWiring:
             host_binds=HostBinds(
                 data_root=core.instance.data_root,
                 exec_root=core.instance.exec_root,
-                socket=next(iter(self.sockets.listeners.full), None),
+                socket=next(iter(self.sockets.listeners.full_sockets), None),
             ),
             features=self._features,
-            host_limits=mechanisms.facts,
+            host_limits=mechanisms.host_limits,
             runtimes=mechanisms.runtimes,
             defaults=_read_defaults(core.config, mechanisms),
             hostname=socket.gethostname(),
@@ -424,7 +426,7 @@ class ContainerWiring:
         attacher = ContainerAttacher(**shared, hub=self._attach_hub, logs=operations.logs)
         lifecycle = LifecycleRouter(
             creator=creator,
-            actions=self.service_verbs,
+            actions=self.update_aware_operations,
             remover=operations.remover,
             waiter=waiter,
             renamer=Renamer(**shared, networking=self._networking),

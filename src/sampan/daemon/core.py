@@ -43,7 +43,7 @@ class ContainerImageUsers:
     def __init__(self, registry: ContainerRegistry) -> None:
         self._registry = registry
         # The lock that is held while an image is removed.
-        self.removing = registry.image_removal_lock
+        self.removal_lock = registry.image_removal_lock
 
     def list_users(self, image: Digest) -> Sequence[ImageUser]:
         return [
@@ -98,7 +98,7 @@ async def make_core(
     trash = Trash(
         documents=storage.open_documents("trash"),
         snapshots=storage.snapshots,
-        homes=instance.containers,
+        containers_dir=instance.containers,
         directory=instance.volumes / ".trash",
         limits=parse_limits(config.trash),
         workers=workers,
@@ -119,13 +119,15 @@ async def make_core(
             instance.data_root,
             instance.exec_root,
             instance.cgroup_parent,
-            by_systemd=uses_systemd_cgroups,
+            uses_systemd=uses_systemd_cgroups,
         ),
         image_users=ContainerImageUsers(registry),
         collector=GarbageCollector(
             **storage.stores,
-            active=lambda: trash.list_ids() | registry.list_claimed_snapshots() | trash.list_ids(),
-            by_layer=[storage.open_documents("pushed")],
+            list_active=lambda: (
+                trash.list_ids() | registry.list_claimed_snapshots() | trash.list_ids()
+            ),
+            layer_documents=[storage.open_documents("pushed")],
         ),
         trash=trash,
     )

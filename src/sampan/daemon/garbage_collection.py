@@ -56,7 +56,7 @@ def choose_cache_limit(root: Path) -> int:
     return min(shutil.disk_usage(root).total // CACHE_DISK_DIVISOR, MAX_CACHE_BYTES)
 
 
-async def collect_cache(cache_use: "BuildCacheUsage", rules: Sequence[CachePruneOptions]) -> None:
+async def collect_cache(cache_usage: "BuildCacheUsage", rules: Sequence[CachePruneOptions]) -> None:
     """Prune the build cache by each of `rules` in order, every ten minutes, until cancelled.
 
     The first run is after 30 s. Results and failures are logged.
@@ -64,7 +64,7 @@ async def collect_cache(cache_use: "BuildCacheUsage", rules: Sequence[CachePrune
 
     async def collect() -> None:
         for rule in rules:
-            result = await cache_use.prune_if_needed(rule)
+            result = await cache_usage.prune_if_needed(rule)
             if result.records:
                 count = len(result.records)
                 freed = result.freed_bytes
@@ -79,17 +79,17 @@ async def collect_cache(cache_use: "BuildCacheUsage", rules: Sequence[CachePrune
     )
 
 
-async def trim_cache(cache_use: "BuildCacheUsage") -> None:
+async def trim_cache(cache_usage: "BuildCacheUsage") -> None:
     """Trim the build cache to its step limit 10 s after it has grown, until cancelled.
 
     Results and failures are logged.
     """
 
     async def trim() -> None:
-        await cache_use.cache.grown.wait()
+        await cache_usage.cache.grown.wait()
         await asyncio.sleep(TRIM_DELAY_S)
-        cache_use.cache.grown.clear()
-        if count := await cache_use.trim():
+        cache_usage.cache.grown.clear()
+        if count := await cache_usage.trim():
             log.info(fields("build cache trimmed", records=count))
 
     await run_periodically(trim, interval_s=0, error_message="trimming the build cache failed")

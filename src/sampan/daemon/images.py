@@ -84,7 +84,7 @@ class ImageWiring:
         self.pusher = Pusher(
             **stores,
             registries=registries,
-            pushed=PushedBlobs(storage.open_documents("pushed")),
+            pushed_blobs=PushedBlobs(storage.open_documents("pushed")),
             events=events,
         )
 

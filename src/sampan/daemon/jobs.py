@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from sampan.daemon.containers import ContainerVerbs
+from sampan.daemon.containers import LifecycleOperations
 from sampan.daemon.core import Core
 from sampan.engine.definitions.model import JobDefinition
 from sampan.rpc.connection import Handler
@@ -25,7 +25,7 @@ class JobAccess(Struct, frozen=True):
     put: Callable[[str, JobSpec | None], Awaitable[None]]
 
 
-async def start_jobs(core: Core, operations: ContainerVerbs) -> JobAccess:
+async def start_jobs(core: Core, operations: LifecycleOperations) -> JobAccess:
     """Resume any stored jobs, and return accessors that load the job service on demand."""
     service: JobService | None = None
     lock = asyncio.Lock()
@@ -60,7 +60,7 @@ def list_job_images(core: Core) -> list[str]:
     return JobStore(documents).list_images()
 
 
-async def _load_service(core: Core, operations: ContainerVerbs) -> "JobService":
+async def _load_service(core: Core, operations: LifecycleOperations) -> "JobService":
     """Import, create and start the job service."""
     from sampan.engine.jobs.runner import JobDependencies
     from sampan.engine.jobs.service import JobService

@@ -33,7 +33,7 @@ from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.engine.definitions.service import DefinitionService
-from sampan.engine.disk_usage import DiskUsages
+from sampan.engine.disk_usage import DiskUsageMeter
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.jobs.used_resources import list_job_networks
 from sampan.engine.networks import LocalNetworks
@@ -162,7 +162,7 @@ def _make_definitions(
         networks=networks,
         jobs=stored_jobs,
         create_job=jobs.restore,
-        logins=core.config.config_file.with_name("config.json"),
+        docker_config_path=core.config.config_file.with_name("config.json"),
         updates=updates,
     )
 
@@ -174,7 +174,9 @@ def _make_cluster_routes(
 
     They must see the changes made through other managers. Only the swarm routes load the swarm.
     """
-    network_routes = make_network_routes(swarm.wrap_networks(networks), containers.service_verbs)
+    network_routes = make_network_routes(
+        swarm.wrap_networks(networks), containers.update_aware_operations
+    )
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]
     swarm_routes += make_swarm_file_routes(swarm)
     return [
@@ -189,7 +191,7 @@ def _watch_swarm(core: Core, swarm: LazySwarm, recorder: Recorder) -> None:
     leader = make_leader_watch(swarm.is_leaderless, swarm.get_info, recorder.problems.open)
     membership = make_membership_watch(swarm.get_info, recorder.problems.open)
     core.events.watches.extend([leader, membership])
-    core.events.advisers.append(
+    core.events.advice_sources.append(
         lambda: advise_on_membership(swarm.get_info(), recorder.problems.open)
     )
 
@@ -223,7 +225,7 @@ def _make_coverage(
             str(core.config.config_file), domains.directory, security_settings
         ),
     )
-    core.events.advisers.append(coverage.list_advice)
+    core.events.advice_sources.append(coverage.list_advice)
     return coverage
 
 
@@ -335,15 +337,15 @@ def _make_disk_usage(
     containers: ContainerWiring,
     images: ImageWiring,
     builds: BuildWiring,
-) -> DiskUsages:
-    return DiskUsages(
+) -> DiskUsageMeter:
+    return DiskUsageMeter(
         **core.storage.stores,
         containers=containers.lister,
         listing=images.listing,
         volumes=mechanisms.volumes,
         cache=builds.cache,
         exclusions=images.pruner.exclusions,
-        binds=core.instance.volumes / BINDS_DIRECTORY,
+        bind_snapshots_dir=core.instance.volumes / BINDS_DIRECTORY,
         sweeper=images.sweeper,
     )
 
@@ -370,7 +372,7 @@ def _make_file_router(
     rootfs = containers.rootfs
     remapping = mechanisms.remapping
     views = RootViews(
-        **shared, rootfs=rootfs, remapping=remapping, volumes=containers.shifted_volumes
+        **shared, rootfs=rootfs, remapping=remapping, volumes=containers.idmapped_volumes
     )
     return ContainerFilesRouter(
         archives=Archives(**shared, views=views, remapping=remapping),

@@ -249,7 +249,7 @@ async def _serve(
 
 async def _report_ready(daemon: "Daemon", instance: Instance) -> None:
     """Wait until the daemon has finished starting, then notify systemd and log that it is ready."""
-    await daemon.settle()
+    await daemon.wait_for_swarm()
     notify("READY=1")
     log.info(fields("daemon ready", data_root=instance.data_root, bridge=instance.bridge))
 

@@ -40,12 +40,12 @@ class Mechanisms(Struct, frozen=True, kw_only=True):
 
     tasks: TaskService
     layout: CgroupLayout
-    facts: HostLimits
+    host_limits: HostLimits
     runtimes: Runtimes
     network: NodeNetworking
     volume_store: VolumeStore
     volumes: Volumes
-    programs: SeccompPrograms
+    seccomp_programs: SeccompPrograms
     init_path: str
     remapping: Remapping
 
@@ -61,10 +61,10 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     detected = CgroupLayout.detect()
     if not read_privileges().has_cgroups:
         detected = detected.without_hierarchies()
-    layout, unmovable = await workers.run(mount_missing_controllers, detected)
+    layout, v2_controllers = await workers.run(mount_missing_controllers, detected)
     runtimes = find_runtimes(config)
-    if unmovable:
-        runtimes.fall_back_from_crun(f"cgroup controllers on version 2: {' '.join(unmovable)}")
+    if v2_controllers:
+        runtimes.fall_back_from_crun(f"cgroup controllers on version 2: {' '.join(v2_controllers)}")
     remapping = await start_remapping(core, runtimes, stack)
     network = NodeNetworking(
         documents=core.storage.open_documents("network"),
@@ -89,7 +89,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     return Mechanisms(
         tasks=tasks,
         layout=layout,
-        facts=HostLimits.detect(layout),
+        host_limits=HostLimits.detect(layout),
         runtimes=runtimes,
         network=network,
         volume_store=volume_store,
@@ -101,7 +101,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
             trash=core.trash,
             list_job_volumes=lambda: _list_job_volumes(core),
         ),
-        programs=SeccompPrograms(),
+        seccomp_programs=SeccompPrograms(),
         init_path=config.init_path or dependencies.INIT.find(),
         remapping=remapping,
     )
@@ -161,7 +161,7 @@ def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSe
     """
     ids = read_privileges().ids
     return NetworkSettings(
-        own_netns=instance.engine_netns if config.rootless else None,
+        rootless_netns=instance.engine_netns if config.rootless else None,
         sysctls=build_default_sysctls(ids) if ids else {},
         netns_root=instance.exec_root / "netns",
         bridge_name=instance.bridge or "none",
@@ -178,7 +178,7 @@ def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSe
         rules=config.iptables,
         rules6=config.iptables if config.ip6tables is None else config.ip6tables,
         # A rootless engine's ports belong to a host process, so input rules already apply.
-        gated=config.publish_mode == "firewall" and config.iptables and not config.rootless,
+        firewall_mode=config.publish_mode == "firewall" and config.iptables and not config.rootless,
         relay=config.userland_proxy,
         host_ip=config.ip,
         mtu=config.mtu,
@@ -187,6 +187,6 @@ def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSe
         default_gateway=config.default_gateway,
         fixed_cidr_v6=config.fixed_cidr_v6,
         default_options=config.default_network_opts,
-        names=make_dns_settings(config),
+        dns=make_dns_settings(config),
         host_gateway_ips=config.host_gateway_ips,
     )

@@ -89,7 +89,7 @@ class LazySwarm:
         """Return the recorder's view of the swarm, if this is a manager."""
         return self._wiring.find_view() if self._wiring else None
 
-    async def settle(self) -> None:
+    async def wait_for_manager(self) -> None:
         """Wait until the swarm's commands work, if this is a manager that has just started."""
         if self._wiring is not None:
             await self._wiring.api.wait_for_manager()

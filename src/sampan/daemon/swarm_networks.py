@@ -142,7 +142,7 @@ class AllNetworks:
             return pruned
         removed = list(pruned.NetworksDeleted or ())
         for network in control.networks.all():
-            is_match = filters.match_labels(network.labels) and filters.match_no_labels(
+            is_match = filters.match_labels(network.labels) and filters.match_negated_labels(
                 network.labels
             )
             if is_match and not network.ingress:

@@ -24,7 +24,7 @@ from sampan.engine.info import SystemInfo
 from sampan.linux.net.netlink import Netlink
 from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.membership.addresses import HostInterface
-from sampan.swarm.membership.files import NodeFiles
+from sampan.swarm.membership.files import MembershipFiles
 from sampan.swarm.model import Service
 from sampan.swarm.node.api import SwarmApi
 from sampan.swarm.node.node import SwarmNode
@@ -48,7 +48,7 @@ class SwarmWiring:
     ) -> None:
         instance = core.instance
         userns = mechanisms.remapping.userns
-        files = NodeFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
+        files = MembershipFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
         self.moving = MovingVolumes(
             copies=VolumeCopyStore(instance.volumes, mechanisms.volume_store),
             volumes=mechanisms.volume_store,
@@ -59,7 +59,7 @@ class SwarmWiring:
         engine = TaskEngine(
             lifecycle=containers.lifecycle,
             containers=core.containers,
-            shared=SharedImages(
+            shared_images=SharedImages(
                 core.storage.images,
                 core.storage.content,
                 images.puller,
@@ -78,7 +78,7 @@ class SwarmWiring:
         self.find_view = self._roles.find_view
         self._node = SwarmNode(
             files,
-            self._roles.duties,
+            self._roles.factories,
             core.workers,
             lambda: _list_interfaces(instance),
             advertise=core.config.swarm_default_advertise_addr,
@@ -87,7 +87,7 @@ class SwarmWiring:
             self._node,
             logs=self._roles,
             random_name=self._make_service_name,
-            find_image=engine.shared.find_local,
+            find_image=engine.shared_images.find_local,
         )
 
     async def start(self) -> None:

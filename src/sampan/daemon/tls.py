@@ -35,7 +35,7 @@ class ApiExposed(InvalidArgument):
         )
 
 
-class UnusableTls(InvalidArgument):
+class InvalidTlsConfig(InvalidArgument):
     def __init__(self, reason: str) -> None:
         super().__init__(f"invalid TLS configuration: {reason}")
 
@@ -70,14 +70,14 @@ class Certificates:
     def reload(self, config: DaemonConfig) -> None:
         """Reload the certificates.
 
-        On UnusableTls, the old certificates remain in use. A configuration without TLS is ignored.
-        One that turns off client verification raises UnusableTls.
+        On InvalidTlsConfig, the old certificates remain in use. A configuration without TLS is
+        ignored. One that turns off client verification raises InvalidTlsConfig.
         """
         context = make_server_context(config)
         if context is None:
             return
         if self._context.verify_mode == ssl.CERT_REQUIRED and not config.tls_verify:
-            raise UnusableTls(
+            raise InvalidTlsConfig(
                 "turning tlsverify off needs a restart: everyone who can connect would be root "
                 "on this machine"
             )
@@ -87,7 +87,7 @@ class Certificates:
 def make_server_context(config: DaemonConfig) -> ssl.SSLContext | None:
     """Return the API's TLS context (TLS 1.2 or later), or None if TLS is off.
 
-    Requires client certificates with `tlsverify`. Raises UnusableTls.
+    Requires client certificates with `tlsverify`. Raises InvalidTlsConfig.
     """
     if not config.is_tls_enabled:
         return None
@@ -106,25 +106,28 @@ def make_server_context(config: DaemonConfig) -> ssl.SSLContext | None:
 
 
 def _load_key_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
-    """Load a certificate and its key from files, or raise UnusableTls."""
+    """Load a certificate and its key from files, or raise InvalidTlsConfig."""
     try:
         context.load_cert_chain(
             _check_readable(certificate), _check_readable(key), password=_refuse_password
         )
     except (OSError, ValueError) as error:
-        raise UnusableTls(
+        raise InvalidTlsConfig(
             f'could not load X509 key pair (cert: "{certificate}", key: "{key}"): '
             f"{_format_error(error)}"
         ) from error
 
 
 def _require_client_certs(context: ssl.SSLContext, ca_path: str) -> None:
-    """Require client certificates signed by the CA in the file `ca_path`. Raises UnusableTls."""
+    """Require client certificates signed by the CA in the file `ca_path`.
+
+    Raises InvalidTlsConfig.
+    """
     context.verify_mode = ssl.CERT_REQUIRED
     try:
         context.load_verify_locations(_check_readable(ca_path))
     except OSError as error:
-        raise UnusableTls(
+        raise InvalidTlsConfig(
             f'could not read CA certificate "{ca_path}": {_format_error(error)}'
         ) from error
 

@@ -205,9 +205,9 @@ class Daemon:
         if not config.live_restore or await self._core.workers.run(is_host_shutting_down):
             await self._containers.stopper.stop_all(config.shutdown_timeout)
 
-    async def settle(self) -> None:
+    async def wait_for_swarm(self) -> None:
         """Wait until a swarm that this node belongs to accepts commands again."""
-        await self._swarm.settle()
+        await self._swarm.wait_for_manager()
 
     async def _suspend_restore(self) -> None:
         """Stop a restore's job before the API closes, which would make the restore fail."""
@@ -246,7 +246,7 @@ class Daemon:
         metrics = EngineMetrics(
             info=self._system.info,
             counts=lambda: EngineCounters(
-                events.published, events.subscriber_count, health.probes, health.failed_probes
+                events.published_count, events.subscriber_count, health.probes, health.failed_probes
             ),
         )
         server = MetricsServer(metrics)
@@ -274,7 +274,7 @@ class Daemon:
                 Path("/proc/self/mountinfo").read_text(), instance.data_root
             ),
             debug=config.debug,
-            apparmor=self._mechanisms.facts.apparmor,
+            apparmor=self._mechanisms.host_limits.apparmor,
             logging_driver=config.log_driver,
             log_drivers=tuple(sorted(log_drivers.DRIVERS)),
             volume_drivers=tuple(Volumes.list_drivers()),
@@ -284,10 +284,10 @@ class Daemon:
             default_runtime=default.name,
             component_versions={default.name: read_version(default.path)},
             commit=build_info.read_commit(),
-            built=build_info.read_build_time(),
+            build_time=build_info.read_build_time(),
             init_binary=Path(self._mechanisms.init_path).name,
             labels=config.labels,
-            cdi_folders=config.cdi_directories,
+            cdi_spec_dirs=config.cdi_directories,
             generic_resources=config.node_generic_resources,
             insecure_registries=config.insecure_registries,
             registry_mirrors=config.registry_mirrors,
@@ -295,11 +295,11 @@ class Daemon:
             warnings=(
                 *filter(None, [runtimes.fallback_notice, self._cgroup_driver.warning]),
                 *self._mechanisms.network.warnings,
-                *list_info_warnings(self._mechanisms.facts.unsupported),
+                *list_info_warnings(self._mechanisms.host_limits.unsupported),
                 *tls.list_warnings(config),
                 *(subids.list_warnings(userns.ids) if userns else ()),
             ),
-            unsupported_limits=self._mechanisms.facts.unsupported,
+            unsupported_limits=self._mechanisms.host_limits.unsupported,
             experimental=config.experimental,
             live_restore=config.live_restore,
             security_options=_list_security_options(config, remapped=userns is not None),
@@ -376,6 +376,6 @@ def _encode_list(values: Sequence[str]) -> str:
 
 
 def _make_compose_routes(core: Core, containers: ContainerWiring) -> ComposeUpdateRoutes:
-    renamer = Renamer(**core.shared, networking=containers.replacer.handover.networking)
+    renamer = Renamer(**core.shared, networking=containers.replacer.cutover.networking)
     updates = ComposeUpdates(**core.shared, replacer=containers.replacer, renamer=renamer)
     return ComposeUpdateRoutes(updates=updates, lister=containers.lister)

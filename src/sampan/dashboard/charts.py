@@ -51,18 +51,18 @@ def get_sign(fact: RecordedFact) -> str:
     return _MARKER_CLASS_BY_KIND.get(fact.Kind, "plain")
 
 
-def choose_tone(story: SubjectTimeline) -> str:
+def choose_tone(timeline: SubjectTimeline) -> str:
     """Return a banner's class: "fault" only for an open problem or related findings.
 
     A resolved problem is "well" if it recovered or succeeded, else "end". Otherwise the headline's
     marker class applies, with "busy" for a past failure and "end" for plain facts.
     """
-    if story.IsOpen or story.Related:
+    if timeline.IsOpen or timeline.Related:
         return "fault"
-    if story.Over:
-        return "well" if story.Over.Ending in {"recovered", "succeeded"} else "end"
-    sign = get_sign(story.Headline) if story.Headline else "end"
-    return {"fault": "busy", "plain": "end"}.get(sign, sign)
+    if timeline.Over:
+        return "well" if timeline.Over.Ending in {"recovered", "succeeded"} else "end"
+    marker_class = get_sign(timeline.Headline) if timeline.Headline else "end"
+    return {"fault": "busy", "plain": "end"}.get(marker_class, marker_class)
 
 
 def list_slots(report: LoadReport) -> range:

@@ -59,8 +59,8 @@ class Cause(Struct, frozen=True):
 
 
 class _Scope(Struct):
-    find: Callable[[], Cause] | None  # None once the block has exited
-    is_lasting: bool = False
+    get_cause: Callable[[], Cause] | None  # None once the block has exited
+    is_persistent: bool = False
 
 
 _DEFAULT_CAUSE = Cause(ENGINE)
@@ -70,7 +70,7 @@ _current_scope: ContextVar[_Scope | None] = ContextVar("cause", default=None)
 def get_current_cause() -> Cause:
     """Return the running task's cause; "the engine" outside a block or after it has exited."""
     scope = _current_scope.get()
-    return scope.find() if scope and scope.find else _DEFAULT_CAUSE
+    return scope.get_cause() if scope and scope.get_cause else _DEFAULT_CAUSE
 
 
 def caused_by(reason: str, *, persistent: bool = False) -> AbstractContextManager[None]:
@@ -88,7 +88,7 @@ def caused_by_client(find_client: Callable[[], Cause]) -> AbstractContextManager
     `find_client` is called only if there are events.
     """
     outer = _current_scope.get()
-    return _enter_scope(_Scope(outer.find if outer and outer.is_lasting else find_client))
+    return _enter_scope(_Scope(outer.get_cause if outer and outer.is_persistent else find_client))
 
 
 @contextmanager
@@ -98,8 +98,8 @@ def _enter_scope(scope: _Scope) -> Iterator[None]:
         yield
     finally:
         _current_scope.reset(token)
-        if not scope.is_lasting:
-            scope.find = None
+        if not scope.is_persistent:
+            scope.get_cause = None
 
 
 @lru_cache(32)

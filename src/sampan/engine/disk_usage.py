@@ -34,14 +34,14 @@ from sampan.wire.images import ImageSummary
 from sampan.wire.system import BuildCacheRecord, DiskUsage
 
 
-class DiskUsages(StoreUser, kw_only=True):
+class DiskUsageMeter(StoreUser, kw_only=True):
     containers: Lister
     listing: ImageListing
     volumes: Volumes
     cache: BuildCacheUsage
     exclusions: PruneExclusions
     sweeper: TrashSweeper
-    binds: Path  # the directory of bind mounts' snapshots
+    bind_snapshots_dir: Path  # the directory of bind mounts' snapshots
 
     async def measure(self, kinds: frozenset[str]) -> DiskUsage:
         """Measure the requested kinds of objects; the lists of other kinds are None.
@@ -62,7 +62,9 @@ class DiskUsages(StoreUser, kw_only=True):
             containers = await self.workers.run(self._fill_container_rows, container_rows)
         if "volume" in kinds:
             volumes = list(await self.volumes.list_usage())
-            binds_bytes = await self.workers.run(measure_allocated, self.binds, below_only=True)
+            binds_bytes = await self.workers.run(
+                measure_allocated, self.bind_snapshots_dir, below_only=True
+            )
         if "build-cache" in kinds:
             cache = await self._list_cache_rows()
         return DiskUsage(

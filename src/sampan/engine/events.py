@@ -50,9 +50,9 @@ class ContainerRunExit(Struct, frozen=True):
     """
 
     status: "ExitStatus"
-    is_asked: bool = False
-    is_attended: bool = False
-    is_seen: bool = True
+    is_requested: bool = False
+    is_attached: bool = False
+    is_recorded: bool = True
     lines: Sequence["JsonLogRecord"] | None = None  # None: don't store any log lines
     diagnosis: "Diagnosis | None" = None
 
@@ -62,7 +62,7 @@ class EventNote(Struct, frozen=True):
 
     event: EngineEvent
     container: "Container | None" = None
-    end: ContainerRunExit | None = None
+    run_exit: ContainerRunExit | None = None
     diagnosis: "Diagnosis | None" = None
 
 
@@ -72,14 +72,15 @@ class EventLog:
     def __init__(self, *, max_history: int = MAX_HISTORY) -> None:
         self._history: deque[EngineEvent] = deque(maxlen=max_history)
         self._live: Broadcaster[EngineEvent] = Broadcaster()
-        self.published = 0
+        self.published_count = 0
         self.is_closed = False
         self.observers: list[Callable[[EngineEvent], None]] = []  # internal; they miss no event
-        self.hidden: set[str] = set()  # containers whose events are dropped
+        self.hidden_ids: set[str] = set()  # containers whose events are dropped
         self.started_ns = gotime.now_ns()
         self.notes: deque[EventNote] = deque(maxlen=_MAX_PENDING_NOTES)  # consumed by the recorder
         self.note_observers: list[Callable[[EventNote], None]] = []
-        self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # called by `status`
+        # Called by `status`.
+        self.advice_sources: list[Callable[[], Awaitable[Sequence[Advice]]]] = []
         self.watches: list[ProblemWatch] = []  # polled by the recorder
 
     def publish(
@@ -98,13 +99,13 @@ class EventLog:
         `time_ns` 0 means now. Events whose actor or `container` attribute is in `hidden_ids` are
         dropped.
         """
-        if self.hidden and self.hidden & {actor_id, (attributes or {}).get("container")}:
+        if self.hidden_ids and self.hidden_ids & {actor_id, (attributes or {}).get("container")}:
             return
         timestamp_ns = time_ns or gotime.now_ns()
-        self.published += 1
+        self.published_count += 1
         copied = dict(attributes or {})
         event = EngineEvent(
-            kind, action, actor_id, copied, scope, timestamp_ns, number=self.published
+            kind, action, actor_id, copied, scope, timestamp_ns, number=self.published_count
         )
         self._history.append(event)
         self._queue_note(EventNote(event, container))
@@ -167,7 +168,7 @@ class EventLog:
         That is if `since_ns` predates this daemon, or the oldest event after some were dropped.
         Otherwise return 0.
         """
-        first = self.published - len(self._history) + 1
+        first = self.published_count - len(self._history) + 1
         is_complete = since_ns > (self._history[0].time_ns if first > 1 else self.started_ns)
         return 0 if is_complete else first
 

@@ -23,7 +23,7 @@ class ProblemFinding(Struct, frozen=True):
     """
 
     subject: str
-    what: str
+    summary: str
     detail: str = ""
     command: str = ""
     # While the finding lasts, no crash or failed update of these containers' services is resolved.
@@ -33,11 +33,11 @@ class ProblemFinding(Struct, frozen=True):
 class ProblemWatch(Struct, frozen=True):
     """A source of findings. `name` is stored with its problems.
 
-    `mended` is the text for a resolved problem, or a function of the subject that returns it.
-    `on_dismiss` is awaited with the subject of a problem that the user has dismissed.
+    `resolved_text` is the text for a resolved problem, or a function of the subject that returns
+    it. `on_dismiss` is awaited with the subject of a problem that the user has dismissed.
     """
 
     name: str
     find: Callable[[], Awaitable[Sequence[ProblemFinding]]]
-    mended: str | Callable[[str], str] = "was fixed"
+    resolved_text: str | Callable[[str], str] = "was fixed"
     on_dismiss: Callable[[str], Awaitable[None]] | None = None

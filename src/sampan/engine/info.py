@@ -17,7 +17,7 @@ import msgspec
 from msgspec import Struct, field
 
 from sampan.lib.go import gotime
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.web.proxies import read_proxies
 from sampan.lib.web.url_secrets import redact_address
 from sampan.linux.privileges import read_privileges
@@ -75,7 +75,7 @@ class EngineProperties(Struct, frozen=True):
     """The effective configuration and capabilities of this engine.
 
     /version reports `component_versions` (external programs: `crun` -> "1.8.1"), and Sampan's own
-    `commit` and build time (`built`, RFC 3339).
+    `commit` and build time (`build_time`, RFC 3339).
     """
 
     engine_id: str
@@ -92,10 +92,10 @@ class EngineProperties(Struct, frozen=True):
     default_runtime: str = "crun"
     component_versions: Mapping[str, str] = field(default_factory=dict)
     commit: str = ""
-    built: str = ""
+    build_time: str = ""
     init_binary: str = ""
     labels: Sequence[str] = ()
-    cdi_folders: Sequence[str] = ()
+    cdi_spec_dirs: Sequence[str] = ()
     generic_resources: Sequence[str] = ()
     insecure_registries: Sequence[str] = ()
     registry_mirrors: Sequence[str] = ()
@@ -148,7 +148,7 @@ def find_backing_filesystem(mountinfo: str, path: Path) -> str:
     return "extfs" if filesystem in {"ext2", "ext3", "ext4"} else filesystem
 
 
-class SystemInfo(Collaborator, kw_only=True):
+class SystemInfo(BaseComponent, kw_only=True):
     """Serves /info and /version. `count_objects` and `count_listeners` must be cheap."""
 
     properties: EngineProperties
@@ -174,7 +174,7 @@ class SystemInfo(Collaborator, kw_only=True):
         shared: dict[str, Any] = {
             "ApiVersion": str(MAX_API_VERSION),
             "Arch": _GO_ARCH.get(self.host.architecture, self.host.architecture),
-            "BuildTime": self.properties.built,
+            "BuildTime": self.properties.build_time,
             "GitCommit": self.properties.commit,
             "GoVersion": f"python{platform.python_version()}",
             "KernelVersion": self.host.kernel,
@@ -228,7 +228,7 @@ class SystemInfo(Collaborator, kw_only=True):
             MemTotal=host.memory_bytes,
             GenericResources=list(map(parse_generic_resource, properties.generic_resources))
             or None,
-            CDISpecDirs=list(properties.cdi_folders),
+            CDISpecDirs=list(properties.cdi_spec_dirs),
             DockerRootDir=str(properties.data_root),
             HttpProxy=redact_address(proxies.http),
             HttpsProxy=redact_address(proxies.https),

@@ -21,7 +21,7 @@ from sampan.engine.trash.store import Trash, plan_entry
 from sampan.errors import AlreadyExists, Denied, InvalidArgument, NotFound
 from sampan.lib.go import gotime
 from sampan.lib.ids import shorten_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.network.model import (
     BRIDGE,
     OPTION_ENABLE_IPV4,
@@ -54,7 +54,7 @@ PRUNE_FILTERS = ("label", "label!", "until")
 PRUNE_BATCH_SIZE = 32  # batch size; containers that start meanwhile wait for one batch
 
 
-class LocalNetworks(Collaborator, kw_only=True):
+class LocalNetworks(BaseComponent, kw_only=True):
     """The use cases of `docker network`, without connect and disconnect."""
 
     service: NodeNetworking
@@ -193,7 +193,7 @@ class LocalNetworks(Collaborator, kw_only=True):
             and network.scope == "local"
             and (before_ns is None or network.created_ns < before_ns)
             and filters.match_labels(network.labels)
-            and filters.match_no_labels(network.labels)
+            and filters.match_negated_labels(network.labels)
         ]
 
     async def prune(self, filters: Filters) -> NetworksPruned:

@@ -34,20 +34,20 @@ class ProjectFileState(Wire, frozen=True, kw_only=True):
 
 
 async def describe_files(
-    verb: ContainerOperation, paths: Sequence[str], containers: Sequence[str]
+    operation: ContainerOperation, paths: Sequence[str], containers: Sequence[str]
 ) -> ProjectFileState:
     """Return the state of these paths, and of the files of the listed containers that exist."""
     existing = {
         reference: container
         for reference in containers
-        if (container := verb.registry.find(reference))
+        if (container := operation.registry.find(reference))
     }
 
     def read() -> ProjectFileState:
         copies = {}
         stale = {}
         for reference, container in existing.items():
-            files = injected.read_files(verb.paths.home(container.id))
+            files = injected.read_files(operation.paths.container_dir(container.id))
             copies[reference] = {
                 file.Path: hashlib.sha256(file.Content).hexdigest() for file in files
             }
@@ -56,7 +56,7 @@ async def describe_files(
         missing = [path for path in absent if not Path(path).exists()]
         return ProjectFileState(Absent=absent, Missing=missing, Copies=copies, Stale=stale)
 
-    return await verb.workers.run(read)
+    return await operation.workers.run(read)
 
 
 def _list_stale(container: Container) -> list[str]:

@@ -6,11 +6,11 @@ from sampan.engine.containers.run.remove import Remover
 from sampan.engine.images.prune import ImagePruner
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.volumes import Volumes
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.wire.filters import Filters
 
 
-class PrunePreview(Collaborator, kw_only=True):
+class PrunePreview(BaseComponent, kw_only=True):
     containers: Remover
     networks: LocalNetworks
     volumes: Volumes

@@ -103,7 +103,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
             VolumeSnapshotView(
                 Name=snapshot.name,
                 CreatedAt=gotime.format_ns(snapshot.taken_ns),
-                Size=measure_allocated(snapshot.folder / DATA_DIRECTORY, below_only=True),
+                Size=measure_allocated(snapshot.directory / DATA_DIRECTORY, below_only=True),
             )
             for snapshot in VolumeSnapshots(self.volumes.store.get(name)).list_all()
             if automatic or not snapshot.is_automatic
@@ -168,7 +168,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         async with self._hold_volume(name) as (volume, _), self._make_draft() as draft:
             snapshots = VolumeSnapshots(volume)
             snapshot = await self.workers.run(snapshots.get, snapshot_name)
-            await self._copy(snapshot.folder / DATA_DIRECTORY, draft, progress)
+            await self._copy(snapshot.directory / DATA_DIRECTORY, draft, progress)
             await self.workers.run(snapshots.roll_back, snapshot.name, draft)
         self.events.publish("volume", "rollback", name, {"snapshot": snapshot.name})
         return snapshot.name
@@ -186,7 +186,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         async with self._claim_for_copy(name) as (volume, location), self._make_draft() as draft:
             if snapshot:
                 source_snapshot = await self.workers.run(VolumeSnapshots(volume).get, snapshot)
-                await self._copy(source_snapshot.folder / DATA_DIRECTORY, draft, progress)
+                await self._copy(source_snapshot.directory / DATA_DIRECTORY, draft, progress)
             else:
                 await self._copy_volume(location, draft, progress, pause=pause)
             await self._create(new_name, draft)

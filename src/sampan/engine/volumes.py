@@ -23,7 +23,7 @@ from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.ids import random_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 from sampan.volumes.drivers import DRIVERS
 from sampan.volumes.model import LocalVolume, NoSuchVolume, check_name
@@ -47,7 +47,7 @@ class VolumeUsers(Protocol):
         """Map each volume's name to the containers that mount it, running or not."""
 
 
-class Volumes(Collaborator, kw_only=True):
+class Volumes(BaseComponent, kw_only=True):
     """The use cases of `docker volume`."""
 
     store: VolumeStore
@@ -198,7 +198,7 @@ class Volumes(Collaborator, kw_only=True):
             for volume in await self.workers.run(self.store.list)
             if set(used.get(volume.name, ())) <= ignored_users and volume.name not in job_volumes
             if not volume.options and (volume.anonymous or include_named)
-            if filters.match_labels(volume.labels) and filters.match_no_labels(volume.labels)
+            if filters.match_labels(volume.labels) and filters.match_negated_labels(volume.labels)
         ]
 
     async def prune(self, filters: Filters) -> VolumesPruned:
@@ -245,5 +245,5 @@ def _matches_filters(volume: LocalVolume, filters: Filters, used: Mapping[str, l
         filters.match_pattern("name", volume.name)
         and filters.match_exact("driver", volume.driver)
         and filters.match_labels(volume.labels)
-        and filters.match_no_labels(volume.labels)
+        and filters.match_negated_labels(volume.labels)
     )

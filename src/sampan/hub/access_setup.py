@@ -47,7 +47,9 @@ class AuthServices:
             workers=self.workers,
             authenticator=self.authenticator,
             signer=self.signer,
-            creation=CreationPolicy(private=config.private_by_default, plan=config.default_quotas),
+            creation=CreationPolicy(
+                private=config.private_by_default, quotas=config.default_quotas
+            ),
             public_url=config.public_url.rstrip("/"),
             builder_host=config.builder_registry,
         )

@@ -72,7 +72,7 @@ class Paging(Struct, frozen=True):
         return (self.page - 1) * self.size
 
     @property
-    def window(self) -> LimitOffset:
+    def limit_offset(self) -> LimitOffset:
         """The `limit` and `offset` keyword arguments that select this page."""
         return {"limit": self.size, "offset": self.offset}
 
@@ -176,14 +176,14 @@ class HubRequest:
         """
         return self.require_membership(connection, as_owner=True)[0]
 
-    def require_namespace_owner(self, connection: Connection, variable: str) -> str:
+    def require_namespace_owner(self, connection: Connection, param_name: str) -> str:
         """Return the namespace in the path parameter if the caller owns it.
 
         Raises Unauthenticated or Denied.
         """
         self.require_account()
-        check_namespace_owner(connection, self.caller, self.get_path_param(variable))
-        return self.get_path_param(variable)
+        check_namespace_owner(connection, self.caller, self.get_path_param(param_name))
+        return self.get_path_param(param_name)
 
     async def hash_password(self, password: str, name: str) -> str:
         """Check and hash a new password for the account `name`. Raises InvalidField."""
@@ -206,7 +206,7 @@ class HubRequest:
 
     def send_invitation(self, email: str, secret: str, organisation: str, inviter: str) -> str:
         """Queue an invitation email and return ""; if email is not configured, return the link."""
-        mailer = self.services.post
+        mailer = self.services.mailer
         if not mailer.is_enabled:
             return f"{self.base_url}/invitation/{secret}"
         mailer.send(

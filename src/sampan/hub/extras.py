@@ -35,40 +35,42 @@ class HubExtras:
     def __init__(
         self,
         config: HubConfig,
-        parts: RegistryServices,
+        registry_services: RegistryServices,
         auth: AuthServices,
-        collect: Callable[[], Awaitable[str]],
+        collect_garbage: Callable[[], Awaitable[str]],
     ) -> None:
         """Build the components. Blocks. Raises InvalidArgument for invalid settings."""
         providers = auth.login_providers
-        database = parts.database
+        database = registry_services.database
         self._login_providers = providers
         self._scan_service = ScanService(
-            database, parts.storage, reports_path=config.known_faults, root=config.root
+            database, registry_services.storage, reports_path=config.known_faults, root=config.root
         )
         self._replication = make_replication_runner(config, database, auth.signer)
         codes = TwoFactorCodes(providers.sealer)
         self.services = HubServices(
             database=database,
             workers=auth.workers,
-            logins=auth.authenticator,
+            authenticator=auth.authenticator,
             passwords=auth.passwords,
             signer=auth.signer,
-            storage=parts.storage,
-            automation=Automation(config, database, parts.workers, BuildTokens(auth.signer)),
-            collect_garbage=collect,
-            drop_uploads=parts.uploads.remove_data,
-            room=parts.room,
+            storage=registry_services.storage,
+            automation=Automation(
+                config, database, registry_services.workers, BuildTokens(auth.signer)
+            ),
+            collect_garbage=collect_garbage,
+            remove_uploads=registry_services.uploads.remove_data,
+            disk_space=registry_services.disk_space,
             public_url=config.public_url.rstrip("/"),
             root_path=str(config.root),
             sign_ups=SignUpPolicy(config.sign_up, per_hour=config.sign_ups_per_hour),
-            plan=config.default_quotas,
-            second_step=TwoFactorLogin(
+            quotas=config.default_quotas,
+            two_factor=TwoFactorLogin(
                 database=database, codes=codes, signer=auth.signer, throttle=auth.throttle
             ),
-            post=providers.mailer,
-            company=providers.sso_title,
-            faults=self._scan_service.faults,
+            mailer=providers.mailer,
+            sso_title=providers.sso_title,
+            vulnerability_finder=self._scan_service.vulnerability_finder,
         )
         self._site = WebSite(self.services, providers.make_routes())
 
@@ -98,7 +100,7 @@ class HubExtras:
         """Start the tasks of every hub instance: report refresh, email and the storage count."""
         tasks.create_task(self._scan_service.run_report_refresh())
         self._login_providers.start(tasks)
-        recount = partial(self.services.database.read, self.services.census.recount)
+        recount = partial(self.services.database.read, self.services.storage_usage.recount)
         tasks.create_task(
             run_periodically(
                 recount, interval_s=RECOUNT_INTERVAL_S, error_message="storage not counted"

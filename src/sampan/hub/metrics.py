@@ -23,7 +23,7 @@ from sampan.errors import SampanError, Unavailable
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import blobs, manifests, repositories, tags
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 MetricsAuthorizer = Callable[[web.Request], Awaitable[bool]]
@@ -48,7 +48,7 @@ async def allow_everybody(_request: web.Request) -> bool:
     return True
 
 
-class HubMetrics(Collaborator):
+class HubMetrics(BaseComponent):
     """Counts requests, and serves /healthz and /metrics. Use it on the event loop."""
 
     database: HubDatabase

@@ -31,7 +31,7 @@ def make_collector(
         database=database,
         storage=storage,
         staging=get_staging_directory(config),
-        sweep=SweepLock(config.root / "sweep.lock", database),
+        sweep_lock=SweepLock(config.root / "sweep.lock", database),
         lease_s=config.lease_s,
         untagged_age_s=config.untagged_age_s,
         upload_age_s=config.upload_age_s,

@@ -25,30 +25,31 @@ from sampan.lib.concurrency.workers import Workers
 class HubServices(Struct, frozen=True, kw_only=True):
     """The services available to request handlers.
 
-    `collect_garbage` runs one collection and returns a summary line. `drop_uploads` deletes the
+    `collect_garbage` runs one collection and returns a summary line. `remove_uploads` deletes the
     upload files of a deleted repository. `public_url` is "" if each request's own address is used.
     `root_path` is the hub's root directory.
     """
 
     database: HubDatabase
     workers: Workers
-    logins: Authenticator
+    authenticator: Authenticator
     passwords: Passwords
     signer: Signer
     storage: StorageDriver
     automation: Automation
     collect_garbage: Callable[[], Awaitable[str]]
-    drop_uploads: Callable[[Sequence[str]], Awaitable[None]]
+    remove_uploads: Callable[[Sequence[str]], Awaitable[None]]
     sign_ups: SignUpPolicy
-    room: DiskSpaceMonitor
-    second_step: TwoFactorLogin
-    post: Mailer
-    faults: VulnerabilityFinder | None = None  # None if no vulnerability database is configured
-    company: str = ""  # provider label on sign-in buttons; "" without OIDC
+    disk_space: DiskSpaceMonitor
+    two_factor: TwoFactorLogin
+    mailer: Mailer
+    # None if no vulnerability database is configured.
+    vulnerability_finder: VulnerabilityFinder | None = None
+    sso_title: str = ""  # provider label on sign-in buttons; "" without OIDC
     public_url: str = ""
     root_path: str = "/"
-    census: StorageUsageCache = field(default_factory=StorageUsageCache)
-    plan: DefaultQuotas = field(default_factory=DefaultQuotas)
+    storage_usage: StorageUsageCache = field(default_factory=StorageUsageCache)
+    quotas: DefaultQuotas = field(default_factory=DefaultQuotas)
 
     def get_base_url(self, request: web.BaseRequest) -> str:
         return self.public_url or f"{request.scheme}://{request.host}"

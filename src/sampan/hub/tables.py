@@ -30,7 +30,11 @@ ROOT_LAYOUT = RootLayout(
         *("hub.db*", "hub.lock", "sweep.lock", "token-key.pem", "sealing.key", "logins.toml"),
         *("known-faults.*", "staging", "gc.json", ".gc.json.*"),
     ),
-    marked={"blobs": ("sha256", "sha512"), "builds": ("scratch", "*.log"), "mirror": ("names",)},
+    directory_markers={
+        "blobs": ("sha256", "sha512"),
+        "builds": ("scratch", "*.log"),
+        "mirror": ("names",),
+    },
 )
 
 

@@ -248,7 +248,7 @@ class Hub:
             blobs=BlobService(
                 database=database,
                 storage=storage,
-                sweep=sweep,
+                sweep_lock=sweep,
                 workers=workers,
                 lease_s=config.lease_s,
             ),
@@ -258,7 +258,7 @@ class Hub:
             sender=BlobSender(storage, workers, redirects=config.s3_redirect),
             pulls=PullCounts(database),
             quotas=QuotaTracker(database=database, staging=staging, defaults=config.default_quotas),
-            room=DiskSpaceMonitor(config.root),
+            disk_space=DiskSpaceMonitor(config.root),
             private_by_default=config.private_by_default,
             lease_s=config.lease_s,
         )
@@ -267,7 +267,7 @@ class Hub:
         """Collect released content each minute while disk space is low."""
 
         def collect_if_low() -> None:
-            if self._registry.room.is_low():
+            if self._registry.disk_space.is_low():
                 self._collector.collect_released()
 
         await run_periodically(

@@ -52,7 +52,7 @@ class CronSchedule(Struct, frozen=True):
     days: frozenset[int]
     months: frozenset[int]
     weekdays: frozenset[int]
-    either: bool
+    matches_either_day: bool
     zone: tzinfo
 
     def find_next_after(self, time_ns: int) -> int | None:
@@ -90,7 +90,7 @@ class CronSchedule(Struct, frozen=True):
             return False
         by_number = local.day in self.days
         by_weekday = local.isoweekday() % 7 in self.weekdays
-        return by_number or by_weekday if self.either else by_number and by_weekday
+        return by_number or by_weekday if self.matches_either_day else by_number and by_weekday
 
     def _was_skipped_by_dst(self, previous: datetime, local: datetime) -> bool:
         """Return whether a daylight saving time change has just skipped a matching time."""
@@ -137,7 +137,7 @@ def parse_schedule(text: str, zone: str = "") -> CronSchedule:
         days=_parse_field(text, fields[2], 1, 31),
         months=_parse_field(text, fields[3], 1, 12, MONTHS),
         weekdays=frozenset(day % 7 for day in weekdays),
-        either=not (fields[2].startswith("*") or fields[4].startswith("*")),
+        matches_either_day=not (fields[2].startswith("*") or fields[4].startswith("*")),
         zone=time_zone,
     )
     if schedule.find_next_after(0) is None:

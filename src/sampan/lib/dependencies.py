@@ -46,15 +46,15 @@ class HostDependency:
     library: str = ""
     area: str = "engine"
     required: bool = False  # without it no engine runs
-    basic: bool = False  # scripts/setup installs it
+    installed_by_setup: bool = False  # scripts/setup installs it
 
     def find(self) -> str:
         """Return the program's path, or "" if it isn't installed."""
         return next(filter(None, map(find_program, self.programs)), "")
 
-    def hint(self, release: Path = OS_RELEASE) -> str:
+    def hint(self, os_release_path: Path = OS_RELEASE) -> str:
         """Return "install it: COMMAND" for this distribution, or else "install NAME"."""
-        command = make_install_command([self], find_package_manager(release))
+        command = make_install_command([self], find_package_manager(os_release_path))
         return f"install it: {' '.join(command)}" if command else f"install {self.name}"
 
 
@@ -69,7 +69,7 @@ RUNTIME = HostDependency(
     _map_same_package("crun"),
     programs=("crun", "runc"),
     required=True,
-    basic=True,
+    installed_by_setup=True,
 )
 NFTABLES = HostDependency(
     "libnftables",
@@ -77,14 +77,14 @@ NFTABLES = HostDependency(
     {"apt": "libnftables1", "dnf": "nftables", "apk": "nftables"},
     library="libnftables.so.1",
     required=True,
-    basic=True,
+    installed_by_setup=True,
 )
 NFT = HostDependency(
     "nft",
     "inspecting firewall rules manually",
     _map_same_package("nftables"),
     programs=("nft",),
-    basic=True,
+    installed_by_setup=True,
 )
 SECCOMP = HostDependency(
     "libseccomp",
@@ -97,13 +97,13 @@ INIT = HostDependency(
     "run --init",
     _map_same_package("tini"),
     programs=("docker-init", "tini-static", "tini"),
-    basic=True,
+    installed_by_setup=True,
 )
 CERTIFICATES = HostDependency(
     "ca-certificates",
     "HTTPS connections to registries",
     _map_same_package("ca-certificates"),
-    basic=True,
+    installed_by_setup=True,
 )
 PS = HostDependency(
     "ps",
@@ -142,7 +142,7 @@ ETCD = HostDependency(
     {"apt": "etcd-server", "dnf": "etcd", "apk": "etcd"},
     programs=("etcd",),
     area="swarm",
-    basic=True,
+    installed_by_setup=True,
 )
 ETCD_RESTORE = HostDependency(
     "etcdctl",
@@ -150,7 +150,7 @@ ETCD_RESTORE = HostDependency(
     {"apt": "etcd-client", "dnf": "etcd", "apk": "etcd-ctl"},
     programs=("etcdutl", "etcdctl"),
     area="swarm",
-    basic=True,
+    installed_by_setup=True,
 )
 SETPRIV = HostDependency(
     "setpriv",
@@ -186,14 +186,14 @@ MMDEBSTRAP = HostDependency(
     {"apt": "mmdebstrap"},
     programs=("mmdebstrap",),
     area="stand-ins",
-    basic=True,
+    installed_by_setup=True,
 )
 BUSYBOX = HostDependency(
     "busybox",
     "sampan debug, and stand-in images (must be statically linked)",
     {"apt": "busybox-static", "dnf": "busybox", "apk": "busybox-static"},
     programs=("busybox.static", "busybox"),
-    basic=True,
+    installed_by_setup=True,
 )
 
 EMULATORS = HostDependency(
@@ -210,7 +210,7 @@ UIDMAP = HostDependency(
     area="rootless",
     required=True,
 )
-UPLINK = HostDependency(
+ROOTLESS_NETWORK = HostDependency(
     "pasta",
     "outbound networking for a rootless engine's containers (slirp4netns also works)",
     _map_same_package("passt"),
@@ -219,7 +219,7 @@ UPLINK = HostDependency(
     required=True,
 )
 
-ROOTLESS_DEPENDENCIES = (UIDMAP, UPLINK)
+ROOTLESS_DEPENDENCIES = (UIDMAP, ROOTLESS_NETWORK)
 DEPENDENCIES = (
     RUNTIME,
     NFTABLES,
@@ -244,10 +244,10 @@ DEPENDENCIES = (
 )
 
 
-def find_package_manager(release: Path = OS_RELEASE) -> str:
+def find_package_manager(os_release_path: Path = OS_RELEASE) -> str:
     """Return this distribution's package manager by os-release(5): apt, dnf, apk or ""."""
     try:
-        lines = release.read_text().splitlines()
+        lines = os_release_path.read_text().splitlines()
     except OSError:
         return ""
     os_release = {

@@ -20,9 +20,9 @@ _MAX_REGEX_WILDCARDS = 2
 Matcher = Callable[[str], bool]
 
 STAR = "[^/]*"
-ANY = ".*"
+GLOBSTAR = ".*"
 DIRECTORIES = "(?:.*/)?"
-_WILDCARDS = frozenset({STAR, ANY, DIRECTORIES})
+_WILDCARDS = frozenset({STAR, GLOBSTAR, DIRECTORIES})
 
 
 def compile_glob(parts: Sequence[str], *, match_descendants: bool = False) -> Matcher:
@@ -55,7 +55,7 @@ class GlobAutomaton:
         bit = 1 << len(self.elements)
         if part == STAR:
             self.star_loops |= bit
-        elif part == ANY:
+        elif part == GLOBSTAR:
             self.globstar_loops |= bit
         elif part == DIRECTORIES:
             self.skips |= bit

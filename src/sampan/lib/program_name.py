@@ -7,4 +7,4 @@ After `ln -s sampan docker`, scripts see the output that they expect from Docker
 import sys
 
 PROGRAM = "docker" if sys.argv[:1] and sys.argv[0].rpartition("/")[2] == "docker" else "sampan"
-TITLE = PROGRAM.capitalize()
+PRODUCT = PROGRAM.capitalize()  # "Docker" or "Sampan"

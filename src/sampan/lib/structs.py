@@ -7,7 +7,7 @@ import msgspec
 from msgspec import Struct
 
 
-class Collaborator(Struct, eq=False):
+class BaseComponent(Struct, eq=False):
     """A service object: compared by identity, with a repr that hides its fields."""
 
     def __repr__(self) -> str:
@@ -18,7 +18,7 @@ class AnnotatedDefault(Struct, frozen=True):
     """A field's default (a value or a `msgspec.field`) with metadata about that field."""
 
     default: object
-    note: object
+    metadata: object
 
 
 class FieldMetadataMeta(msgspec.StructMeta):
@@ -34,5 +34,5 @@ class FieldMetadataMeta(msgspec.StructMeta):
             key: member for key, member in members.items() if isinstance(member, AnnotatedDefault)
         }
         members |= {key: field.default for key, field in annotated.items()}
-        members["field_notes"] = {key: field.note for key, field in annotated.items()}
+        members["field_notes"] = {key: field.metadata for key, field in annotated.items()}
         return super().__new__(cls, name, bases, members, **options)

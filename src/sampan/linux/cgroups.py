@@ -91,7 +91,8 @@ class CgroupLayout(Struct, frozen=True):
     version: CgroupVersion
     controllers: dict[str, Path]
     unified: Path | None
-    top: str = "/"  # the group that is mounted at `unified`: a delegated one for a rootless engine
+    # The group that is mounted at `unified`: a delegated one for a rootless engine.
+    unified_root: str = "/"
 
     @classmethod
     def detect(cls, mountinfo: str | None = None) -> Self:
@@ -103,7 +104,7 @@ class CgroupLayout(Struct, frozen=True):
         text = Path("/proc/self/mountinfo").read_text() if mountinfo is None else mountinfo
         controllers: dict[str, Path] = {}
         unified: Path | None = None
-        top = "/"
+        unified_root = "/"
         for row in text.splitlines():
             left, _, right = row.partition(" - ")
             kind, _, options = right.split(" ", 2)
@@ -113,13 +114,13 @@ class CgroupLayout(Struct, frozen=True):
                 unified = None
             if kind == "cgroup2" and unified is None:
                 unified = target
-                top = left.split(" ")[3]
+                unified_root = left.split(" ")[3]
             elif kind == "cgroup" and ROOT in target.parents:
                 for option in options.split(","):
                     if option not in {"rw", "ro", "xattr", "noprefix", "clone_children"}:
                         controllers.setdefault(option.removeprefix("name="), target)
         if not controllers:
-            return cls(CgroupVersion.V2, {}, unified or ROOT, top)
+            return cls(CgroupVersion.V2, {}, unified or ROOT, unified_root)
         return cls(
             CgroupVersion.V1 if unified is None else CgroupVersion.HYBRID, controllers, unified
         )
@@ -333,7 +334,7 @@ def find_own_procs_file(layout: CgroupLayout) -> Path | None:
             continue
         for controller in names.split(","):
             directory = layout.find_directory(
-                group.removeprefix(layout.top), controller.removeprefix("name=")
+                group.removeprefix(layout.unified_root), controller.removeprefix("name=")
             )
             if directory is not None and (directory / "cgroup.procs").exists():
                 return directory / "cgroup.procs"

@@ -60,7 +60,9 @@ def read(pid: int, proc: Path = Path("/proc")) -> IdMap | None:
 
 def format_ranges(ranges: Iterable[IdRange]) -> str:
     """Format ranges as the lines of /proc/<pid>/uid_map."""
-    return "".join(f"{span.inside} {span.outside} {span.count}\n" for span in ranges)
+    return "".join(
+        f"{id_range.inside} {id_range.outside} {id_range.count}\n" for id_range in ranges
+    )
 
 
 def parse_ranges(text: str) -> tuple[IdRange, ...]:
@@ -70,12 +72,12 @@ def parse_ranges(text: str) -> tuple[IdRange, ...]:
 
 def _map_outward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
     """Return the id ranges as (inside, outside, count), to translate to the host's ids."""
-    return ((span.inside, span.outside, span.count) for span in ranges)
+    return ((id_range.inside, id_range.outside, id_range.count) for id_range in ranges)
 
 
 def _map_inward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
     """Return the id ranges as (outside, inside, count), to translate to the namespace's ids."""
-    return ((span.outside, span.inside, span.count) for span in ranges)
+    return ((id_range.outside, id_range.inside, id_range.count) for id_range in ranges)
 
 
 def _translate(number: int, ranges: Iterable[tuple[int, int, int]]) -> int:

@@ -9,7 +9,7 @@ _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
 class HostMount(Struct, frozen=True):
-    point: str
+    mount_point: str
     shared: bool  # propagates mounts to and from its peer group
     slave: bool  # receives mounts from its master
     fstype: str = ""
@@ -24,7 +24,7 @@ def find_mount(path: Path) -> HostMount:
         fields = line.split(" ")
         mount_point = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
         contains_path = mount_point in {"/", resolved} or resolved.startswith(f"{mount_point}/")
-        if contains_path and len(mount_point) >= len(best.point):  # the last one is on top
+        if contains_path and len(mount_point) >= len(best.mount_point):  # the last one is on top
             optional = fields[6 : fields.index("-", 6)]
             best = HostMount(
                 mount_point,

@@ -300,9 +300,9 @@ def list_mounts_below(path: Path) -> list[str]:
     mount_points = []
     with Path("/proc/self/mountinfo").open("rb") as lines:
         for line in lines:
-            point = _unescape(line.split(b" ", 5)[4])
-            if point == resolved or point.startswith(prefix):
-                mount_points.append(point)
+            mount_point = _unescape(line.split(b" ", 5)[4])
+            if mount_point == resolved or mount_point.startswith(prefix):
+                mount_points.append(mount_point)
     return mount_points
 
 
@@ -314,5 +314,5 @@ def _unescape(field: bytes) -> str:
 
 def unmount_below(path: Path) -> None:
     """Lazily unmount everything at or below `path`, newest mount first."""
-    for point in reversed(list_mounts_below(path)):
-        unmount(Path(point), lazy=True)
+    for mount_point in reversed(list_mounts_below(path)):
+        unmount(Path(mount_point), lazy=True)

@@ -47,12 +47,12 @@ class Privileges(Struct, frozen=True):
 
     ids: IdMap | None = None
     # Those of "net", "pid" and "ipc" that belong to an outer user namespace.
-    foreign: frozenset[str] = frozenset()
+    foreign_namespaces: frozenset[str] = frozenset()
     has_cgroups: bool = True
 
     @property
     def is_rootless(self) -> bool:
-        return "net" in self.foreign
+        return "net" in self.foreign_namespaces
 
     @property
     def overlay_xattrs(self) -> str:
@@ -110,7 +110,7 @@ def check_nesting(directory: Path) -> None:
     that if every existing procfs mount is partly covered, as in LXC without nesting. Also raises if
     the network, PID or IPC namespace is foreign.
     """
-    if read_privileges().foreign:
+    if read_privileges().foreign_namespaces:
         raise Unsupported(
             "this user namespace doesn't own the network, processes and IPC that it sees",
             hint="start the engine outside of it, with --rootless",

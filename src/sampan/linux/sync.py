@@ -28,7 +28,7 @@ def sync_file_system(path: Path) -> None:
         os.close(fd)
 
 
-class EarlySync:
+class BackgroundSync:
     """Syncs a directory's file system during writing, so that the final sync is fast.
 
     Starting the writes isn't enough: most of a sync's time may be the flush of the disk's cache.

@@ -53,7 +53,7 @@ class Buffering(Struct, frozen=True):
     """The size of a remote driver's queue; if `is_non_blocking`, a full queue drops lines."""
 
     size_bytes: int
-    drops: bool
+    is_non_blocking: bool
 
 
 class UnknownDriver(InvalidArgument):

@@ -34,7 +34,7 @@ _BUILTIN_FIELDS = frozenset(
 )
 
 
-class NoJournal(Unsupported):
+class JournalctlNotInstalled(Unsupported):
     def __init__(self) -> None:
         super().__init__(
             "configured logging driver does not support reading",
@@ -42,7 +42,7 @@ class NoJournal(Unsupported):
         )
 
 
-class JournalFailed(Unavailable):
+class JournalReadError(Unavailable):
     def __init__(self, detail: str) -> None:
         super().__init__(f"error reading the journal: {detail}")
 
@@ -97,9 +97,9 @@ class JournalReader:
         self._program = tuple(program)
 
     def check_installed(self) -> None:
-        """Raise NoJournal unless journalctl is installed."""
+        """Raise JournalctlNotInstalled unless journalctl is installed."""
         if shutil.which(self._program[0]) is None:
-            raise NoJournal
+            raise JournalctlNotInstalled
 
     async def read(
         self,
@@ -112,7 +112,7 @@ class JournalReader:
     ) -> AsyncGenerator[list[JsonLogRecord], None]:
         """Yield the container's records in batches, oldest first.
 
-        With `stop`, follows the journal until that future is done. Raises JournalFailed.
+        With `stop`, follows the journal until that future is done. Raises JournalReadError.
         """
         tail_args = [f"--lines={tail}"] if tail is not None and tail >= 0 else []
         since = [f"--since=@{_format_seconds(since_ns)}"] if since_ns else []
@@ -153,8 +153,8 @@ class JournalReader:
     ) -> AsyncIterator[tuple[list[JsonLogRecord], str]]:
         """Yield journalctl's batches with their last cursor, until it ends or `stop` is done.
 
-        Without `stop`, a nonzero exit raises JournalFailed. The process is always terminated at the
-        end.
+        Without `stop`, a nonzero exit raises JournalReadError. The process is always terminated at
+        the end.
         """
         process = await asyncio.create_subprocess_exec(
             *(*self._program, "--quiet", "--no-pager", "--all", "--output=json"),
@@ -172,7 +172,7 @@ class JournalReader:
             if stop is None and await process.wait():
                 assert process.stderr is not None
                 detail = (await process.stderr.read()).decode(errors="replace").strip()
-                raise JournalFailed(detail or f"journalctl exited with {process.returncode}")
+                raise JournalReadError(detail or f"journalctl exited with {process.returncode}")
         finally:
             await _terminate(process)
 

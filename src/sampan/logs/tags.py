@@ -69,7 +69,7 @@ SAMPLE_CONTEXT = LogTagContext(
 )
 
 
-class BadTag(InvalidArgument):
+class InvalidLogTag(InvalidArgument):
     def __init__(self, reason: str) -> None:
         # Parse errors omit the template's name.
         message = reason.replace("template: :", "template: log-tag:", 1)
@@ -85,7 +85,7 @@ def render(template: str, context: LogTagContext) -> str:
     try:
         return Template(template, name="log-tag").render(GoStruct(fields))
     except TemplateError as error:
-        raise BadTag(str(error)) from error
+        raise InvalidLogTag(str(error)) from error
 
 
 def render_tag(options: Mapping[str, str], context: LogTagContext) -> str:

@@ -61,7 +61,7 @@ class Sandbox(Struct):
     view: DnsView = field(default_factory=DnsView)
 
 
-class EndpointMissing(Internal):
+class EndpointNotConnected(Internal):
     def __init__(self, container_id: str, network: LocalNetwork) -> None:
         super().__init__(f"container {container_id} is not connected to network {network.name}")
 
@@ -291,13 +291,13 @@ class SandboxController:
     def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         """Disconnect the container from a network; return the endpoint.
 
-        Raises EndpointMissing. Moves its ports and default routes to the remaining endpoints,
+        Raises EndpointNotConnected. Moves its ports and default routes to the remaining endpoints,
         updates virtual addresses and docker_gwbridge, and clears the pending-endpoint record.
         """
         network = self._table.get(network_id)
         netns = self._sandboxes.get(container_id)
         if netns is None or network.id not in netns.endpoints:
-            raise EndpointMissing(container_id, network)
+            raise EndpointNotConnected(container_id, network)
         endpoint = netns.endpoints[network.id]
         self._remove_endpoint(container_id, netns, endpoint)
         if network.driver == OVERLAY:
@@ -428,7 +428,7 @@ class SandboxController:
         published ports.
         """
         path = self.get_sandbox_path(container_id)
-        if any(end.interface for end in restored) and not namespaces.is_netns(path):
+        if any(saved.interface for saved in restored) and not namespaces.is_netns(path):
             raise NotFound(f"the network sandbox of container {container_id} no longer exists")
         netns = self._sandboxes[container_id] = Sandbox(path)
         for endpoint in restored:

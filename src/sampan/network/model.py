@@ -105,10 +105,10 @@ class NetworkSettings(Struct, frozen=True):
     mtu: int = 0  # 0: the kernel's default
     rules: bool = True  # False: write no firewall rules, for either IP version
     rules6: bool = True  # write IPv6 firewall rules
-    gated: bool = False  # the host's input rules decide on connections to published ports
+    firewall_mode: bool = False  # the host's input rules decide on connections to published ports
     relay: bool = True  # userland proxy for ports where no rules are written
-    names: DnsDefaults = DnsDefaults()
-    own_netns: Path | None = None  # the namespace of a rootless engine's bridges
+    dns: DnsDefaults = DnsDefaults()
+    rootless_netns: Path | None = None  # the namespace of a rootless engine's bridges
     # Written into each new sandbox, where that's allowed. In LXC, AppArmor blocks OCI runtimes from
     # doing it: it mistakes their access to /proc for /sys (runc#4968).
     sysctls: Mapping[str, str] = field(default_factory=dict)
@@ -226,8 +226,8 @@ class LocalNetwork(Struct, frozen=True):
 
         The host has no address or route there, so the copy may reuse the original's subnet.
         """
-        is_sealed = self.internal and self.is_host_isolated(4) and self.is_host_isolated(6)
-        return is_sealed and BACKUP_RESTORE_TEST in self.labels
+        is_isolated = self.internal and self.is_host_isolated(4) and self.is_host_isolated(6)
+        return is_isolated and BACKUP_RESTORE_TEST in self.labels
 
     def is_host_unaddressed(self, version: int) -> bool:
         """Return whether the bridge gets no address of this IP version."""

@@ -38,11 +38,11 @@ class NetworkParts(Struct, frozen=True, kw_only=True):
     settings: NetworkSettings
     netlink: Netlink
     nft: NftTwin
-    watch: RulesetWatch
+    ruleset_watch: RulesetWatch
     firewall: Firewall
-    repairs: RuleRepairer
+    repairer: RuleRepairer
     publisher: PortPublisher
-    linking: ContainerLinkRules
+    link_rules: ContainerLinkRules
     addresses: NetworkAddresses
     provisioner: Provisioner
     controller: SandboxController
@@ -58,7 +58,7 @@ class NetworkParts(Struct, frozen=True, kw_only=True):
     def close(self, *, remove: bool) -> None:
         """Close all sockets; with `remove`, also remove networks and rules from the kernel."""
         with ExitStack() as cleanup:
-            for resource in (self.netlink, self.nft, self.watch):
+            for resource in (self.netlink, self.nft, self.ruleset_watch):
                 cleanup.callback(resource.close)
             cleanup.callback(self.overlays.close)
             cleanup.callback(self.controller.permanent.close)
@@ -74,13 +74,13 @@ def open_parts(
     table: NetworkTable,
     names: NameTable,
     call: ThreadCall,
-    boundary: "RootlessNamespaces | None" = None,
+    rootless: "RootlessNamespaces | None" = None,
 ) -> NetworkParts:
     """Create all parts and load the networks; the host is unchanged. `call` runs on this thread."""
     netlink, nft, watch = _open_sockets(table)
-    firewall, publisher = _make_publisher(settings, nft, boundary)
+    firewall, publisher = _make_publisher(settings, nft, rootless)
     addresses = NetworkAddresses()
-    host = boundary.host if boundary else netlink
+    host = rootless.host if rootless else netlink
     provisioner = Provisioner(table, settings, netlink, firewall, addresses, host=host)
     attachments = EndpointDevices(
         settings=settings, provisioner=provisioner, addresses=addresses, netlink=netlink
@@ -99,18 +99,18 @@ def open_parts(
         vips=vips,
         return_routes=return_routes,
         addresses=addresses,
-        find_host_address=boundary.find_host_address if boundary else lambda: "",
+        find_host_address=rootless.find_host_address if rootless else lambda: "",
     )
     mesh = Mesh(settings=settings, controller=controller, publisher=publisher)
     return NetworkParts(
         settings=settings,
         netlink=netlink,
         nft=nft,
-        watch=watch,
+        ruleset_watch=watch,
         firewall=firewall,
-        repairs=RuleRepairer(table=settings.table_name, watch=watch, firewall=firewall, call=call),
+        repairer=RuleRepairer(table=settings.table_name, watch=watch, firewall=firewall, call=call),
         publisher=publisher,
-        linking=ContainerLinkRules(firewall),
+        link_rules=ContainerLinkRules(firewall),
         addresses=addresses,
         provisioner=provisioner,
         controller=controller,
@@ -131,16 +131,18 @@ def open_parts(
 
 
 def _make_publisher(
-    settings: NetworkSettings, nft: NftTwin, boundary: "RootlessNamespaces | None"
+    settings: NetworkSettings, nft: NftTwin, rootless: "RootlessNamespaces | None"
 ) -> tuple[Firewall, PortPublisher]:
     """Create the firewall and its port publisher; a `NoFirewall` if rules are disabled.
 
-    A rootless engine reserves ports through `boundary`.
+    A rootless engine reserves ports through `rootless`.
     """
     firewall_class = Firewall if settings.rules else NoFirewall
-    firewall = firewall_class(settings.table_name, nft, ipv6=settings.rules6, gated=settings.gated)
+    firewall = firewall_class(
+        settings.table_name, nft, ipv6=settings.rules6, firewall_mode=settings.firewall_mode
+    )
     tag = settings.table_name.partition("_")[2]  # the default data root has none
-    reservations = boundary.ports if boundary else PortReservations(tag)
+    reservations = rootless.ports if rootless else PortReservations(tag)
     return firewall, PortPublisher(firewall, relay=settings.relay, reservations=reservations)
 
 

@@ -35,7 +35,7 @@ class PermanentAddresses:
         self._marker_dir = self._root.with_name(f"{self._root.name}-permanent")
         self._addresses = addresses
         self._list_endpoints = list_endpoints
-        self._rules = VirtualAddresses()
+        self._vips = VirtualAddresses()
         self._reserved: dict[str, dict[str, str]] = {}  # by network: address -> container's name
 
     def resume(self) -> None:
@@ -76,15 +76,15 @@ class PermanentAddresses:
         }
         ipv6 = any(endpoint.ipv6 for endpoint in endpoints.values())
         vips = NetworkVips(
-            _PSEUDO_VNI_BASE + int(network_id[:12], 16), services, ipv6, spares_open=True
+            _PSEUDO_VNI_BASE + int(network_id[:12], 16), services, ipv6, keep_established=True
         )
-        self._rules.update(network_id, vips, paths)
-        if self._rules.list_deferred():
-            self._rules.apply_deferred(network_id, paths)
+        self._vips.update(network_id, vips, paths)
+        if self._vips.list_deferred():
+            self._vips.apply_deferred(network_id, paths)
         if not services:
             for container_id, path in paths.items():
-                self._rules.leave(container_id, path, network_id)
-            self._rules.forget_network(network_id)
+                self._vips.leave(container_id, path, network_id)
+            self._vips.forget_network(network_id)
             del self._reserved[network_id]
             (self._marker_dir / network_id).unlink(missing_ok=True)
 
@@ -114,12 +114,12 @@ class PermanentAddresses:
 
     def leave(self, container_id: str, network_id: str) -> None:
         """Remove the network's rules from a sandbox that has left it, and refresh the network."""
-        self._rules.leave(container_id, self._root / container_id, network_id)
+        self._vips.leave(container_id, self._root / container_id, network_id)
         self.refresh(network_id)
 
     def forget(self, container_id: str) -> None:
         """Close the netfilter socket in a sandbox, before the sandbox is removed."""
-        self._rules.forget_container(container_id)
+        self._vips.forget_container(container_id)
 
     def close(self) -> None:
-        self._rules.close()
+        self._vips.close()

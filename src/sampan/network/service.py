@@ -67,8 +67,8 @@ class NewSandbox(Struct, frozen=True):
     """
 
     dns: Sequence[str] = ()
-    sees_rules: bool = False
-    make: NetnsFactory | None = None
+    iptables_visible: bool = False
+    factory: NetnsFactory | None = None
 
 
 def _open_rootless_namespaces(netns: Path) -> "RootlessNamespaces":
@@ -90,7 +90,7 @@ class NodeNetworking:
         self._names = NameTable()
         self._thread = Workers(1, "network")
         self._rootless = (
-            _open_rootless_namespaces(settings.own_netns) if settings.own_netns else None
+            _open_rootless_namespaces(settings.rootless_netns) if settings.rootless_netns else None
         )
         open_sandbox_socket = self._rootless.open_socket if self._rootless else open_socket
         self._resolvers = Resolvers(self._names, self._call, open_sandbox_socket, share)
@@ -115,13 +115,13 @@ class NodeNetworking:
         self._parts = parts = await self._call(self._open)
         self._controller = parts.controller
         self._overlays = parts.overlays
-        self._link_rules = parts.linking
+        self._link_rules = parts.link_rules
         self._applier = Applier(
             call=self._call, overlays=parts.overlays, mesh=parts.mesh, relays=self._relays
         )
         self._started = True
         await self._call(parts.start)
-        parts.repairs.start()
+        parts.repairer.start()
 
     def _open(self) -> NetworkParts:
         """Create the parts; a rootless engine first enters its namespace and awaits the keeper.
@@ -141,7 +141,7 @@ class NodeNetworking:
             await self._call(self._rootless.close, stop_keeper=remove)
         if self._started:
             self._started = False
-            await self._parts.repairs.aclose()
+            await self._parts.repairer.aclose()
             await self._relays.aclose()
             await self._resolvers.aclose()
             await self._call(self._parts.close, remove=remove)
@@ -233,11 +233,11 @@ class NodeNetworking:
         container_id: str,
         *,
         dns: Sequence[str] = (),
-        sees_rules: bool = False,
+        iptables_visible: bool = False,
         factory: NetnsFactory | None = None,
     ) -> Path:
         """Create a network namespace with loopback (see NewSandbox), and return its path."""
-        await self._reset_resolver(container_id, NewSandbox(dns, sees_rules, factory))
+        await self._reset_resolver(container_id, NewSandbox(dns, iptables_visible, factory))
         return await self._call(self._controller.create_sandbox, container_id, factory)
 
     async def _reset_resolver(self, container_id: str, sandbox: NewSandbox) -> None:
@@ -246,9 +246,9 @@ class NodeNetworking:
         Without its own servers, the container uses the daemon's.
         """
         await self._resolvers.stop(container_id)
-        servers = tuple(sandbox.dns) or self._settings.names.servers
+        servers = tuple(sandbox.dns) or self._settings.dns.servers
         self._resolvers.configure(
-            container_id, ResolverSettings(servers, visible=sandbox.sees_rules)
+            container_id, ResolverSettings(servers, visible=sandbox.iptables_visible)
         )
 
     def get_sandbox_path(self, container_id: str) -> Path:
@@ -309,7 +309,7 @@ class NodeNetworking:
         def join() -> tuple[SandboxEndpoint, DnsSockets | None]:
             """Do all work in one call, since each switch to the networking thread takes time."""
             if sandbox is not None:
-                self._controller.create_sandbox(container_id, sandbox.make)
+                self._controller.create_sandbox(container_id, sandbox.factory)
             endpoint = self._controller.join(
                 container_id, container_name, request, record_pending=is_running
             )
@@ -343,7 +343,7 @@ class NodeNetworking:
     async def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         """Disconnect the container, notify the overlay attacher, and return the endpoint.
 
-        Leaving the default bridge also removes link rules. Raises EndpointMissing.
+        Leaving the default bridge also removes link rules. Raises EndpointNotConnected.
         """
         endpoint = await self._call(self._overlays.leave, container_id, network_id)
         if endpoint.network_name == BRIDGE:
@@ -439,7 +439,7 @@ class NodeNetworking:
         ports: Sequence[PublishedPort],
         *,
         dns: Sequence[str] = (),
-        sees_rules: bool = False,
+        iptables_visible: bool = False,
     ) -> None:
         """Re-register a running container.
 
@@ -447,8 +447,8 @@ class NodeNetworking:
         `finish_restore`.
         """
         await self._call(self._controller.restore, container_id, endpoints, ports)
-        servers = tuple(dns) or self._settings.names.servers
-        dns_settings = ResolverSettings(servers, visible=sees_rules, restored=True)
+        servers = tuple(dns) or self._settings.dns.servers
+        dns_settings = ResolverSettings(servers, visible=iptables_visible, restored=True)
         self._resolvers.configure(container_id, dns_settings)
         self._resolvers.postponed[container_id] = endpoints
         await self._relays.ensure(container_id, ports)

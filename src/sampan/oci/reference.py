@@ -40,7 +40,7 @@ class InvalidReference(InvalidArgument):
         super().__init__(f"invalid reference format{': ' if reason else ''}{reason}")
 
 
-class IdentifierAsName(InvalidArgument):
+class HexRepositoryName(InvalidArgument):
     def __init__(self, text: str) -> None:
         super().__init__(
             f"invalid repository name ({text}), cannot specify 64-byte hexadecimal strings"
@@ -114,7 +114,7 @@ def parse_reference(text: str) -> Reference:
     Raises InvalidArgument, also for 64 hex digits or a name above 255 characters.
     """
     if _IDENTIFIER_PATTERN.fullmatch(text):
-        raise IdentifierAsName(text)
+        raise HexRepositoryName(text)
     domain, rest = _split_domain(text)
     repository = rest.partition("@")[0].partition(":")[0]
     if repository.lower() != repository:

@@ -23,7 +23,7 @@ from sampan.errors import AlreadyExists, InvalidArgument, NotFound, SampanError,
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.text.textfile import decode_text
 from sampan.recorder import alert_formats
 from sampan.recorder.delivery import (
@@ -51,7 +51,7 @@ def is_message_key(key: str) -> bool:
     return key.startswith(_KEY_PREFIX)
 
 
-class Alerts(Collaborator):
+class Alerts(BaseComponent):
     """The receivers and their queues. Calls `on_change` when `queued` must be stored again."""
 
     path: Path

@@ -55,11 +55,11 @@ class DiskSpace(Struct, frozen=True):
 
 
 class _CachedMount(Struct, frozen=True):
-    """A path's mount at time `found_s`; `point` is "" if the mount can't store data."""
+    """A path's mount at time `cached_at_s`; `point` is "" if the mount can't store data."""
 
     point: str
     device: str
-    found_s: float
+    cached_at_s: float
 
 
 def measure_disk(path: Path | str) -> DiskSpace:
@@ -81,7 +81,7 @@ def _find_writable_mount(source: str) -> _CachedMount:
         if disk.f_blocks and not disk.f_flag & os.ST_RDONLY and (path.is_dir() or path.is_file()):
             mount = find_mount(path)
             if mount.fstype not in _PSEUDO_FILESYSTEMS:
-                return _CachedMount(mount.point, mount.device, time.monotonic())
+                return _CachedMount(mount.mount_point, mount.device, time.monotonic())
     return _CachedMount("", "", time.monotonic())
 
 
@@ -89,9 +89,10 @@ class DiskWatch(ContainerOperation, kw_only=True):
     settings: RecorderSettings
     trash: Trash
     problems: Mapping[str, Problem]
-    _locations: dict[str, _CachedMount] = field(default_factory=dict)  # by the mounts' sources
+    _mounts: dict[str, _CachedMount] = field(default_factory=dict)  # by the mounts' sources
     _disks: dict[str, tuple[str, DiskSpace]] = field(default_factory=dict)  # by subject
-    _silent_s: dict[str, float] = field(default_factory=dict)  # by path: unresponsive since
+    # By path: unresponsive since.
+    _unresponsive_since_s: dict[str, float] = field(default_factory=dict)
 
     def make_watch(self) -> ProblemWatch:
         return ProblemWatch(WATCH_NAME, self._find_problems, self._format_resolution)
@@ -107,7 +108,7 @@ class DiskWatch(ContainerOperation, kw_only=True):
         """Return "had free space again", "answered again" or "was no longer used" for a disk."""
         if self.problems[subject].fault.What == _NEARLY_FULL_TEXT and subject in self._disks:
             return "had free space again"
-        is_used = subject in self._disks or subject in map(_make_disk_subject, self._locations)
+        is_used = subject in self._disks or subject in map(_make_disk_subject, self._mounts)
         return "answered again" if is_used else "was no longer used"
 
     async def _find_problems(self) -> list[ProblemFinding]:
@@ -130,16 +131,16 @@ class DiskWatch(ContainerOperation, kw_only=True):
 
     def _prune_unresponsive(self, sources: list[str], measured: set[str]) -> None:
         """Stop tracking unresponsive paths that are unused or whose whole disk is unresponsive."""
-        unresponsive = measured & self._silent_s.keys()
+        unresponsive = measured & self._unresponsive_since_s.keys()
         devices = {
             mount.device
-            for source, mount in self._locations.items()
+            for source, mount in self._mounts.items()
             if source in unresponsive or mount.point in unresponsive
         }
-        for path in self._silent_s.keys() - measured:
-            mount = self._locations.get(path)
+        for path in self._unresponsive_since_s.keys() - measured:
+            mount = self._mounts.get(path)
             if path not in sources or (mount and mount.device in devices):
-                del self._silent_s[path]
+                del self._unresponsive_since_s[path]
 
     def _list_sources(self) -> list[str]:
         """Return the data root and the writable mount sources of containers that have ever run.
@@ -150,34 +151,34 @@ class DiskWatch(ContainerOperation, kw_only=True):
         for container in self.registry.list():
             if container.state.started_ns:
                 sources.update(mount.source for mount in container.mounts if mount.rw)
-        for source in self._locations.keys() - sources:
-            del self._locations[source]
+        for source in self._mounts.keys() - sources:
+            del self._mounts[source]
         return sorted(sources - {""})
 
     async def _cache_mount(self, source: str) -> None:
-        """Look up and cache a source's mount, unless the entry is newer than `settings.calm_s`.
+        """Look up and cache a source's mount, unless the entry is newer than `settings.cooldown_s`.
 
         An error or a timeout marks the source as unresponsive. Success clears that mark, unless the
         source is a mount point.
         """
-        mount = self._locations.get(source)
-        if mount and time.monotonic() - mount.found_s < self.settings.calm_s:
+        mount = self._mounts.get(source)
+        if mount and time.monotonic() - mount.cached_at_s < self.settings.cooldown_s:
             return
         try:
-            self._locations[source] = await self.workers.run_with_timeout(
+            self._mounts[source] = await self.workers.run_with_timeout(
                 _STAT_TIMEOUT_S, _find_writable_mount, source, key=f"mount of {source}"
             )
         except OSError:  # TimeoutError too
-            self._silent_s.setdefault(source, time.monotonic())
+            self._unresponsive_since_s.setdefault(source, time.monotonic())
         else:
-            if source != self._locations[source].point:
-                self._silent_s.pop(source, None)
+            if source != self._mounts[source].point:
+                self._unresponsive_since_s.pop(source, None)
 
     def _choose_paths(self, sources: list[str]) -> dict[str, str]:
         """Map each file system's subject to its shortest mount point, or to the data root."""
         root = str(self.paths.data_root)
-        mounts = [self._locations[source] for source in sources if source in self._locations]
-        devices = {self._locations[root].device} if root in self._locations else set()
+        mounts = [self._mounts[source] for source in sources if source in self._mounts]
+        devices = {self._mounts[root].device} if root in self._mounts else set()
         paths = {DATA_DISK: root}
         for mount in sorted(mounts, key=lambda mount: len(mount.point)):
             if mount.point and mount.device not in devices:
@@ -198,17 +199,17 @@ class DiskWatch(ContainerOperation, kw_only=True):
             self._forget(path)
             return None
         except OSError:  # TimeoutError too
-            self._silent_s.setdefault(path, time.monotonic())
+            self._unresponsive_since_s.setdefault(path, time.monotonic())
             return None
-        self._silent_s.pop(path, None)
+        self._unresponsive_since_s.pop(path, None)
         return space
 
     def _forget(self, mount_point: str) -> None:
         """Invalidate the cached mount of the sources on this mount point."""
-        self._silent_s.pop(mount_point, None)
-        for source, mount in list(self._locations.items()):
+        self._unresponsive_since_s.pop(mount_point, None)
+        for source, mount in list(self._mounts.items()):
             if mount.point == mount_point:
-                del self._locations[source]
+                del self._mounts[source]
 
     def _evaluate(self, subject: str) -> ProblemFinding | None:
         """Return a finding if the disk is nearly full, or else None.
@@ -233,7 +234,7 @@ class DiskWatch(ContainerOperation, kw_only=True):
     def _list_unresponsive(self) -> list[ProblemFinding]:
         """Return findings for paths that are long unresponsive, or already had a problem."""
         findings = []
-        for path, since_s in self._silent_s.items():
+        for path, since_s in self._unresponsive_since_s.items():
             subject = DATA_DISK if path == str(self.paths.data_root) else _make_disk_subject(path)
             if time.monotonic() - since_s >= self.settings.failure_threshold_s:
                 findings.append(

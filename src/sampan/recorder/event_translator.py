@@ -142,10 +142,10 @@ class EventTranslator:
             self._stop_timeouts[container.id] = note
             return None
         subject = find_subject(container)
-        timeout = self._stop_timeouts.pop(container.id, None) if note.end else None
+        timeout = self._stop_timeouts.pop(container.id, None) if note.run_exit else None
         description = (
-            self._describe_exit(container, note.end, timeout)
-            if note.end
+            self._describe_exit(container, note.run_exit, timeout)
+            if note.run_exit
             else self._describe_event(subject, container, event)
         )
         if description is None:
@@ -167,12 +167,12 @@ class EventTranslator:
         )
         if fact.Former:
             self._swap_image(subject, read_image_version(container))
-        if note.end and container.kind is JOB_RUN:
+        if note.run_exit and container.kind is JOB_RUN:
             self._job_exits[subject] = fact
         return FactEntry(
             fact,
             self._is_quiet(container, fact, note),
-            note.end.lines if note.end else None,
+            note.run_exit.lines if note.run_exit else None,
             is_down=is_update and bool(event.attributes.get("down")),
         )
 
@@ -210,7 +210,7 @@ class EventTranslator:
             is_service = container.project and container.kind is ORDINARY
             if not is_service:  # such as a mistyped `run`, whose user has seen the error
                 return True
-        is_foreground = note.end is not None and note.end.is_attended
+        is_foreground = note.run_exit is not None and note.run_exit.is_attached
         is_silenced = container.control_labels.get(ALERTS) == "false"
         return fact.Kind in facts.FAILURE_KINDS and (
             not container.kind.is_alerted or is_foreground or is_silenced
@@ -283,7 +283,7 @@ class EventTranslator:
         is_signalled = age_ns < _ATTRIBUTION_WINDOW_NS and (
             signal_number in _TERMINATING_SIGNALS or (signal_number and code == 128 + signal_number)
         )
-        if is_signalled or (end.is_asked and age_ns < _MAX_STOP_NS):
+        if is_signalled or (end.is_requested and age_ns < _MAX_STOP_NS):
             actor_text = (
                 f" by {sanitize_line(kill_event.cause.describe())}" if kill_event else " on request"
             )
@@ -297,7 +297,7 @@ class EventTranslator:
                 if is_new
                 else (facts.STOPPED, summary, actor_text)
             )
-        if not end.is_seen:
+        if not end.is_recorded:
             decision = decide_at_daemon_start(
                 container.host.RestartPolicy,
                 was_running=True,

@@ -10,7 +10,7 @@ from msgspec import Struct, field
 
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.recorder import facts
 from sampan.recorder.facts import Problem
 from sampan.recorder.settings import RecorderSettings
@@ -73,7 +73,7 @@ def _read_boot_time_s() -> float:
     return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-class MachineWatch(Collaborator, kw_only=True):
+class MachineWatch(BaseComponent, kw_only=True):
     settings: RecorderSettings
     workers: Workers
     store: RecorderStore
@@ -137,9 +137,9 @@ class MachineWatch(Collaborator, kw_only=True):
         )
 
     def _evaluate_reboot(self) -> ProblemFinding | None:
-        """Return a finding during the first `calm_s` after an unclean reboot was detected."""
+        """Return a finding during the first `cooldown_s` after an unclean reboot was detected."""
         since_s = self._failing_since_s.get(MACHINE_SUBJECT)
-        if since_s is None or time.monotonic() - since_s > self.settings.calm_s:
+        if since_s is None or time.monotonic() - since_s > self.settings.cooldown_s:
             return None
         age = format_rough_duration(
             time.time() - _read_boot_time_s() - (time.monotonic() - since_s)

@@ -1,6 +1,6 @@
 """Track the open problems, one per subject, from opening to resolution. No I/O.
 
-    failure --> open --(settled)--> announced --+--> the subject was healthy for `calm_s`
+    failure --> open --(settled)--> announced --+--> the subject was healthy for `cooldown_s`
                   ^-- worse failure --'         +--> it remains stopped or removed
                                                 '--> a `succeeded`, for a `failed`
 
@@ -188,13 +188,13 @@ class Problems:
     def _choose_delay_s(self, problem: Problem) -> float:
         """Return how long to wait between opening and announcing the problem.
 
-        That is 0 for a component's report, at least `calm_s / 5` for an exit that a client awaited,
-        and otherwise `alert_delay_s`.
+        That is 0 for a component's report, at least `cooldown_s / 5` for an exit that a client
+        awaited, and otherwise `alert_delay_s`.
         """
         if _is_reported(problem):
             return 0
         if self._is_awaited(problem):  # its client may fetch logs and files before it removes it
-            return max(self._settings.alert_delay_s, self._settings.calm_s / 5)
+            return max(self._settings.alert_delay_s, self._settings.cooldown_s / 5)
         return self._settings.alert_delay_s
 
     def remind_due(self, wall_time_s: float) -> list[RecordedFact]:
@@ -269,10 +269,10 @@ class Problems:
     ) -> list[RecordedFact]:
         """Resolve problems whose subjects were healthy long enough; return the resolutions.
 
-        That is `calm_s`, or a fifth of it for a stopped or removed subject. `swarm` has the swarm's
-        subjects with their outages; it is None unless this is a manager. The problems of `pinned`
-        subjects remain open, and so do unannounced or reported ones and those that a finding
-        concerns.
+        That is `cooldown_s`, or a fifth of it for a stopped or removed subject. `swarm` has the
+        swarm's subjects with their outages; it is None unless this is a manager. The problems of
+        `pinned` subjects remain open, and so do unannounced or reported ones and those that a
+        finding concerns.
         """
         pinned = set(pinned).union(*(problem.concerns for problem in self.open.values()))
         self._awaited &= {container.id for container in containers} | self._list_failed_containers()
@@ -288,7 +288,7 @@ class Problems:
             is_recovered = ending.Kind not in ENDING_KINDS
             if self._healthy_since.get(subject, (None,))[0] != is_recovered:
                 self._healthy_since[subject] = is_recovered, now_s
-            if now_s - self._healthy_since[subject][1] >= self._settings.calm_s / (
+            if now_s - self._healthy_since[subject][1] >= self._settings.cooldown_s / (
                 1 if is_recovered else 5
             ):
                 resolutions += self._resolve(problem, ending)
@@ -316,7 +316,7 @@ class Problems:
             version_note = (
                 " with its old version" if facts.is_update_pending(failure, members) else ""
             )
-            cooldown_text = format_rough_duration(self._settings.calm_s)
+            cooldown_text = format_rough_duration(self._settings.cooldown_s)
             return replace(
                 ending, Detail=f"{version_note}, after {cooldown_text} without a failure"
             )

@@ -145,9 +145,9 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         Events of images, networks and `--rm` runs wait for the next poll.
         """
         event = note.event
-        end = note.end
+        end = note.run_exit
         can_wait = note.container.auto_remove if note.container else event.number
-        is_failure = end.status.code and not end.is_asked if end else not event.number
+        is_failure = end.status.code and not end.is_requested if end else not event.number
         if event.action == "wait":  # sent for each foreground run
             is_failure = False
         if (
@@ -277,7 +277,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             self._apply_entry(entry)
         for note in batch:
             event = note.event
-            if note.container and note.end and note.end.status.oom_at_limit:
+            if note.container and note.run_exit and note.run_exit.status.oom_at_limit:
                 self.sampler.record_limit_reached(note.container)
             if event.type == "backup" and event.action == "restore-failed":
                 self.problems.forget_dismissed("restore")  # it has happened again
@@ -318,7 +318,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         These are non-zero exits among `unrecorded`, and unhealthy containers without an open
         problem.
         """
-        unrecorded -= {note.event.actor_id for note in self.events.notes if note.end}
+        unrecorded -= {note.event.actor_id for note in self.events.notes if note.run_exit}
         for container in containers:
             state = container.state
             if container.id in unrecorded and state.exit_code and not state.manually_stopped:
@@ -326,7 +326,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
                     ExitStatus(state.exit_code, state.finished_ns, state.oom_killed)
                 )
                 self.events.record_exit(
-                    container, replace(end, is_attended=container.config.AttachStdin)
+                    container, replace(end, is_attached=container.config.AttachStdin)
                 )
             health = state.health if state.pid else None
             is_unhealthy = health and health.status == HEALTH_UNHEALTHY

@@ -76,7 +76,8 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
                     Advice(f"{event.Subject} is at its old version: {description}", event.Command)
                 )
     backups, extra_advice = await asyncio.gather(
-        _describe_backups(coverage), asyncio.gather(*map(_call_adviser, recorder.events.advisers))
+        _describe_backups(coverage),
+        asyncio.gather(*map(_call_adviser, recorder.events.advice_sources)),
     )
     unsaved = (
         [source.name for source in backups.unsaved if not source.is_excluded] if backups else []
@@ -131,21 +132,21 @@ async def _call_adviser(adviser: Callable[[], Awaitable[Sequence[Advice]]]) -> S
     return []
 
 
-def _read_recent(stories: Timelines) -> tuple[list[RecordedFact], list[RecordedFact]]:
+def _read_recent(timelines: Timelines) -> tuple[list[RecordedFact], list[RecordedFact]]:
     """Return the recent facts, and each subject's last failed update.
 
     Recent facts are the last day's updates, boots and resolutions: at most 100, with shortened
     problem details.
     """
     kinds = facts.UPDATED, facts.BOOTED, facts.OVER
-    recent = stories.read_facts("kind IN (?, ?, ?) AND time > ?", *kinds, time.time() - DAY_S)[
+    recent = timelines.read_facts("kind IN (?, ?, ?) AND time > ?", *kinds, time.time() - DAY_S)[
         -100:
     ]
     for index, event in enumerate(recent):
         if event.Problem:  # resolved: `why` has the details
             brief = replace(event.Problem, Detail=re.split("[:,]", event.Problem.Detail)[0])
             recent[index] = replace(event, Problem=brief)
-    failed = {fact.Subject: fact for fact in stories.read_facts("kind = ?", facts.UPDATE_FAILED)}
+    failed = {fact.Subject: fact for fact in timelines.read_facts("kind = ?", facts.UPDATE_FAILED)}
     return [add_text(event) for event in recent], list(failed.values())
 
 
@@ -237,17 +238,17 @@ async def report_load(
     times = range(first_s, int(until_s) + 1, step_s)
     for at, load in enumerate(series if subjects else ()):
         names = traffic.list_subject_domains(load.Subject, members[load.Subject])
-        stories = recorder.open_timelines()
-        series[at] = await recorder.workers.run(_add_traffic, stories, load, names, times, slot_s)
+        timelines = recorder.open_timelines()
+        series[at] = await recorder.workers.run(_add_traffic, timelines, load, names, times, slot_s)
     return LoadReport(first_s, int(until_s), step_s, series)
 
 
 def _add_traffic(
-    stories: Timelines, load: LoadSeries, names: Sequence[str], times: range, slot_s: int
+    timelines: Timelines, load: LoadSeries, names: Sequence[str], times: range, slot_s: int
 ) -> LoadSeries:
     """Return a subject's load with its domains' requests and its deploys. Blocks."""
-    requests = [traffic.read_series(stories.store, name, times, slot_s) for name in names]
+    requests = [traffic.read_series(timelines.store, name, times, slot_s) for name in names]
     condition = "subject = ? AND kind IN (?, ?) AND time BETWEEN ? AND ?"
     kinds = facts.CREATED, facts.UPDATED
-    deploys = stories.read_facts(condition, load.Subject, *kinds, times.start, times.stop)
+    deploys = timelines.read_facts(condition, load.Subject, *kinds, times.start, times.stop)
     return replace(load, Requests=requests, Deploys=[fact.Time for fact in deploys])

@@ -23,7 +23,7 @@ from sampan.engine.domains.targets import list_domains
 from sampan.engine.events import EngineEvent
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.ids import SHORT_ID_LENGTH
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.recorder.alert_formats import detect_format
 from sampan.recorder.delivery import AlertReceiver
 from sampan.recorder.facts import find_subject
@@ -36,7 +36,7 @@ from sampan.wire.recorder.records import ReceiverRequest
 _MAX_POINTS = 1500
 
 
-class RecorderRouter(Collaborator, kw_only=True):
+class RecorderRouter(BaseComponent, kw_only=True):
     recorder: Recorder
     backups: BackupCoverage
 

@@ -21,22 +21,22 @@ class RecorderSettings(Struct, frozen=True):
 
     keep_s: float
     max_bytes: int
-    calm_s: float
+    cooldown_s: float
 
     @property
     def poll_interval_s(self) -> float:
         """The polling interval for load, disks and problems: `cooldown_s / 8`, at most 15 s."""
-        return min(15.0, self.calm_s / 8)
+        return min(15.0, self.cooldown_s / 8)
 
     @property
     def failure_threshold_s(self) -> float:
         """The time after which a failing site or low memory is a problem: 40% of the cooldown."""
-        return self.calm_s * 2 / 5
+        return self.cooldown_s * 2 / 5
 
     @property
     def alert_delay_s(self) -> float:
         """The delay before an alert, to reveal a crash loop: `cooldown_s / 2`, at most 5 s."""
-        return min(5.0, self.calm_s / 2)
+        return min(5.0, self.cooldown_s / 2)
 
 
 def parse_recorder_settings(setting: Mapping[str, str]) -> RecorderSettings:
@@ -57,7 +57,7 @@ def parse_recorder_settings(setting: Mapping[str, str]) -> RecorderSettings:
         not settings
         or len(values) > len(_DEFAULTS)
         or settings.max_bytes < 10 << 20
-        or settings.calm_s < 1
+        or settings.cooldown_s < 1
     ):
         raise InvalidArgument(
             f"invalid recorder setting {', '.join(map('='.join, setting.items()))}",

@@ -28,7 +28,7 @@ from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import shorten_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 from sampan.recorder import facts, names, traffic
 from sampan.recorder.facts import (
@@ -66,7 +66,7 @@ _MAX_REPLICAS = 3  # to diagnose; replicas have the same configuration
 _ANSI_ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 
-class Timelines(Collaborator):
+class Timelines(BaseComponent):
     store: RecorderStore
     problems: Mapping[str, Problem]
     logs: ContainerLogs

@@ -10,7 +10,7 @@ from msgspec import field
 from sampan.engine.containers.live import BackgroundTasks
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.recorder import facts
 from sampan.recorder.event_translator import FactEntry
 from sampan.recorder.facts import Problem, find_subject, sanitize_line
@@ -22,7 +22,7 @@ _WATCH_TIMEOUT_S = 1.0  # a late result is processed with the next notes
 _MAX_DETAIL_LENGTH = 600
 
 
-class Watches(Collaborator):
+class Watches(BaseComponent):
     builtin: Sequence[ProblemWatch]
     registered: Sequence[ProblemWatch]  # may grow
     background: BackgroundTasks
@@ -84,7 +84,7 @@ def _make_entry(finding: ProblemFinding, watch: str) -> FactEntry:
         Subject=sanitize_line(finding.subject),
         Kind=facts.FAILED,
         Time=time.time(),
-        What=sanitize_line(finding.what),
+        What=sanitize_line(finding.summary),
         Detail=finding.detail and f": {sanitize_line(finding.detail, _MAX_DETAIL_LENGTH)}",
         Command=finding.command,
     )
@@ -94,5 +94,9 @@ def _make_entry(finding: ProblemFinding, watch: str) -> FactEntry:
 
 def _make_resolution(subject: str, watch: ProblemWatch) -> RecordedFact:
     """Return a `succeeded` fact, dated now, with the watch's wording for a resolution."""
-    summary = watch.mended if isinstance(watch.mended, str) else watch.mended(subject)
+    summary = (
+        watch.resolved_text
+        if isinstance(watch.resolved_text, str)
+        else watch.resolved_text(subject)
+    )
     return RecordedFact(Subject=subject, Kind=facts.SUCCEEDED, Time=time.time(), What=summary)

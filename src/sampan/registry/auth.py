@@ -114,7 +114,7 @@ class Token(msgspec.Struct, frozen=True):
 
     value: str
     expires_s: float
-    refresh: str = ""
+    refresh_token: str = ""
 
 
 class Authorizer:

@@ -62,7 +62,7 @@ async def _login_at(
             )
         except ErrorResponse as error:
             raise Unauthenticated(f'Get "{url}": {error.message}') from error
-        identity_token = token.refresh
+        identity_token = token.refresh_token
         headers["Authorization"] = f"Bearer {token.value}"
     else:
         headers["Authorization"] = format_basic_auth(credentials)

@@ -24,7 +24,7 @@ class ListPage(msgspec.Struct, frozen=True):
     """`next_url` is the next page's URL, or "" if the registry names none."""
 
     body: bytes
-    following: str
+    next_url: str
     etag: str
 
 
@@ -65,7 +65,7 @@ async def read_pages(
             if link := response.links.get("next"):
                 page = ListPage(page.body, str(link["url"]), page.etag)
         yield url, page
-        url = page.following
+        url = page.next_url
         remaining_bytes = remaining_bytes - len(page.body)
 
 

@@ -31,12 +31,12 @@ MAX_MANIFEST_BYTES = 4 << 20  # registries commonly refuse larger ones
 ACCEPT_HEADER = {"Accept": ", ".join(mediatypes.ACCEPTED)}
 
 
-class ManifestMissing(NotFound):
+class RemoteManifestNotFound(NotFound):
     def __init__(self, *, reference: Reference, error: ErrorResponse) -> None:
         super().__init__(f"manifest for {reference.familiar} not found: {error.message}")
 
 
-class RepositoryMissing(NotFound):
+class RemoteRepositoryNotFound(NotFound):
     def __init__(self, *, reference: Reference, error: ErrorResponse) -> None:
         super().__init__(f"repository {reference.familiar_name} not found: {error.message}")
 
@@ -68,7 +68,7 @@ class ResolvedManifest(msgspec.Struct, frozen=True):
 
     reference: Reference
     repository: Repository
-    top: ManifestBlob
+    root: ManifestBlob
     manifest_blob: ManifestBlob
     manifest: Manifest
 
@@ -270,18 +270,18 @@ async def fetch_small_blob(
 def translate_registry_error(error: ErrorResponse, reference: Reference) -> Exception:
     """Convert a registry error to Docker's error for this image; return others unchanged.
 
-    403, DENIED and Docker Hub's 401 become PullDenied, NAME_UNKNOWN becomes RepositoryMissing, and
-    other missing content becomes ManifestMissing.
+    403, DENIED and Docker Hub's 401 become PullDenied, NAME_UNKNOWN becomes
+    RemoteRepositoryNotFound, and other missing content becomes RemoteManifestNotFound.
     """
     if reference.domain == DEFAULT_DOMAIN and error.status == 401:
         return PullDenied(reference=reference, error=error)
     if error.status == 403 or error.has_code("DENIED"):
         return PullDenied(reference=reference, error=error)
     if error.has_code("NAME_UNKNOWN"):
-        return RepositoryMissing(reference=reference, error=error)
+        return RemoteRepositoryNotFound(reference=reference, error=error)
     if is_missing(error):
         reported = reference if reference.digest is None else replace(reference, tag=None)
-        return ManifestMissing(reference=reported, error=error)
+        return RemoteManifestNotFound(reference=reported, error=error)
     return error
 
 

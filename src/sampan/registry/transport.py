@@ -103,7 +103,7 @@ class _Request(Struct, frozen=True):
     method: str
     headers: dict[str, str]
     body: Body
-    answer_s: float
+    response_timeout_s: float
     registry: str
 
 
@@ -242,7 +242,9 @@ class Transport:
                     ssl=self._choose_tls(target, proxy, request.registry),
                     proxy=proxy,
                     timeout=aiohttp.ClientTimeout(
-                        total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=request.answer_s
+                        total=None,
+                        sock_connect=CONNECT_TIMEOUT_S,
+                        sock_read=request.response_timeout_s,
                     ),
                 )
             )

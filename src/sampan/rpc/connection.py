@@ -109,7 +109,7 @@ class GrpcConnection(asyncio.Protocol):
         self._window_changed = asyncio.Event()
         self._closed = asyncio.Event()
         self._h2 = _start_h2(is_client)
-        self._inflow = DataFrameSplitter(
+        self._splitter = DataFrameSplitter(
             preface_bytes=0 if is_client else _PREFACE_BYTES,
             max_frame_bytes=MAX_FRAME_BYTES,
             window_bytes=STREAM_WINDOW_BYTES,
@@ -209,7 +209,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def acknowledge(self, stream_id: int, size_bytes: int) -> None:
         """Give the peer flow-control credit for bytes that the stream has consumed."""
-        h2_bytes, update = self._inflow.acknowledge(stream_id, size_bytes)
+        h2_bytes, update = self._splitter.acknowledge(stream_id, size_bytes)
         with suppress(ProtocolError, KeyError):
             if h2_bytes:
                 self._h2.acknowledge_received_data(h2_bytes, stream_id)
@@ -220,7 +220,7 @@ class GrpcConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Dispatch incoming frames. Close the connection on a protocol or flow control error."""
         try:
-            for stream_id, chunk in self._inflow.split(data, self._streams.__contains__):
+            for stream_id, chunk in self._splitter.split(data, self._streams.__contains__):
                 if stream_id:
                     self._streams[stream_id].on_data(chunk, len(chunk))
                     continue
@@ -311,7 +311,7 @@ class GrpcConnection(asyncio.Protocol):
     def _remove_stream(self, stream_id: int) -> None:
         """Remove the stream, and acknowledge its remaining bytes for flow control."""
         self._streams.pop(stream_id).acknowledge_all()
-        self._flush(self._inflow.remove_stream(stream_id))
+        self._flush(self._splitter.remove_stream(stream_id))
 
     async def _serve(self, stream: GrpcStream) -> None:
         """Run the call's handler and send its status; UNIMPLEMENTED for an unknown method.

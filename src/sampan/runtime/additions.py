@@ -7,13 +7,13 @@ from typing import Any
 from msgspec import field
 
 from sampan.errors import Unsupported
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.privileges import read_privileges
 from sampan.runtime.runtimes import Runtimes, read_features
 from sampan.wire.containers import HostSettings
 
 
-class SpecAdditions(Collaborator, kw_only=True):
+class SpecAdditions(BaseComponent, kw_only=True):
     """`cdi_directories` are the CDI spec directories, lowest priority first. All methods block."""
 
     runtimes: Runtimes
@@ -67,7 +67,7 @@ class SpecAdditions(Collaborator, kw_only=True):
         from sampan.runtime.cdi.files import read_catalog
 
         catalog = read_catalog(self.cdi_directories)
-        return sorted(catalog.devices), [f"WARNING: CDI: {error}" for error in catalog.faults]
+        return sorted(catalog.devices), [f"WARNING: CDI: {error}" for error in catalog.errors]
 
     def _get_features(self, host: HostSettings) -> dict[str, Any]:
         """Return the Linux features of the container's runtime, cached per runtime."""

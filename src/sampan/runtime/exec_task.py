@@ -16,14 +16,14 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.runtime.streams import TaskStream
 from sampan.runtime.task_spec import ExecSpec
 
 MAX_TERMINAL_SIZE = 0xFFFF  # struct winsize has 16 bits for each
 
 
-class ExecTask(Collaborator):
+class ExecTask(BaseComponent):
     """A process started by `ContainerTask.exec`. `call` sends a request to the monitor."""
 
     id: str

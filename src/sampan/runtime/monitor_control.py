@@ -57,12 +57,15 @@ class ControlConnection(asyncio.Protocol):
         self._responsive.set()
         self._abandoned: dict[int, str] = {}  # cancelled requests: serial -> op
 
-    async def open(self, sock: socket.socket, *, greet: bool = False) -> None:
-        """Take over the socket. Set `greet` if it comes from `connect`, not from the zygote."""
+    async def open(self, sock: socket.socket, *, send_handshake: bool = False) -> None:
+        """Take over the socket.
+
+        Set `send_handshake` if it comes from `connect`, not from the zygote.
+        """
         sock.setblocking(False)
         loop = asyncio.get_running_loop()
         transport, _ = await loop.connect_accepted_socket(lambda: self, sock)
-        if greet:
+        if send_handshake:
             transport.write(b'{"op":"control"}\n')
 
     async def fetch_state(self) -> dict[str, Any]:

@@ -36,7 +36,7 @@ _SCOPE_CALL = (
 )
 
 
-class NoUserNamespaces(Unsupported):
+class UserNamespacesUnavailable(Unsupported):
     def __init__(self, error: OSError) -> None:
         hint = "`sampan setup --rootless` shows how root can enable them; in LXC, enable nesting"
         super().__init__(f"this account may not use user namespaces: {error.strerror}", hint=hint)
@@ -103,14 +103,14 @@ def create_namespaces() -> None:
         try:
             libc.unshare(libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
         except OSError as error:
-            raise NoUserNamespaces(error) from error
+            raise UserNamespacesUnavailable(error) from error
         _, stderr = mapper.communicate("\n", _TIMEOUT_S)
     if mapper.returncode:
         raise Unsupported(f"subordinate ids can't be mapped: {stderr.strip()}")
     try:
         libc.mount("", "/", "", libc.MS_SLAVE | libc.MS_REC)
     except OSError as error:  # AppArmor allows the namespace, but nothing in it
-        raise NoUserNamespaces(error) from error
+        raise UserNamespacesUnavailable(error) from error
 
 
 def _render_mapping(program: str, ranges: tuple[IdRange, ...]) -> str:

@@ -412,7 +412,7 @@ class ContainerTask:
             sock.close()
             return True
         control = ControlConnection(self._on_event, self._on_lost)
-        await control.open(sock, greet=True)
+        await control.open(sock, send_handshake=True)
         self.control = control
         self._resync_task = asyncio.get_running_loop().create_task(
             self._resync(control.fetch_state())

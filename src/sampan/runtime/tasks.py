@@ -186,7 +186,7 @@ class TaskService:
         except MonitorGone:
             return None
         task = self._make_task(spec)
-        await task.control.open(sock, greet=True)
+        await task.control.open(sock, send_handshake=True)
         pending_state = asyncio.get_running_loop().create_task(task.control.fetch_state())
         if not await self._await_state(spec, pending_state):
             return await self._adopt_unresponsive(spec, task, pending_state)

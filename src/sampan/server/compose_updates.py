@@ -14,7 +14,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates, is_rolling_requested
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server.call import EngineCall
 from sampan.server.legacy_create import adapt_request
 from sampan.server.routes import EngineRoute, Handler, json_route
@@ -34,7 +34,7 @@ _HASH_LABEL = f"{COMPOSE_PREFIX}config-hash"
 _Wrapper = Callable[[Handler, EngineCall], Awaitable[web.StreamResponse]]
 
 
-class ComposeUpdateRoutes(Collaborator, kw_only=True):
+class ComposeUpdateRoutes(BaseComponent, kw_only=True):
     updates: ComposeUpdates
     lister: Lister
 

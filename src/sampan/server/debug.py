@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack, aclosing
 from aiohttp import web
 
 from sampan.engine.containers.debug.debugger import Debugger, DebugProcess
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.hijack import bridge, upgrade
@@ -27,7 +27,7 @@ from sampan.wire.stdcopy import HEADER, Demultiplexer, Stream, encode_frame
 _KEEPALIVE_INTERVAL_S = 3.0
 
 
-class DebugRouter(Collaborator, kw_only=True):
+class DebugRouter(BaseComponent, kw_only=True):
     debugger: Debugger
 
     def routes(self) -> list[EngineRoute]:
@@ -71,7 +71,7 @@ class DebugRouter(Collaborator, kw_only=True):
         yield _encode_status_frame(StatusCode=status)
 
 
-class _DebugSession(Collaborator):
+class _DebugSession(BaseComponent):
     """A debug process as a session for `bridge`."""
 
     process: DebugProcess

@@ -34,7 +34,7 @@ class Finding:
     why: str
     area: str = "engine"
     remedy: str = ""
-    need: HostDependency | None = None  # set if installing a package fixes the finding
+    dependency: HostDependency | None = None  # set if installing a package fixes the finding
 
 
 def get_absence_status(*, required: bool) -> FindingStatus:
@@ -47,10 +47,12 @@ def can_engine_run(findings: Sequence[Finding]) -> bool:
     return all(finding.status in {FindingStatus.OK, FindingStatus.OPTIONAL} for finding in findings)
 
 
-def list_needs(findings: Sequence[Finding], *statuses: FindingStatus) -> list[HostDependency]:
+def list_dependencies(
+    findings: Sequence[Finding], *statuses: FindingStatus
+) -> list[HostDependency]:
     """Return the installable programs and libraries of the findings with these statuses."""
     return [
-        finding.need
+        finding.dependency
         for finding in findings
-        if finding.need is not None and finding.status in statuses
+        if finding.dependency is not None and finding.status in statuses
     ]

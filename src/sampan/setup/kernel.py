@@ -30,7 +30,7 @@ class Feature:
 
     key: str
     name: str
-    why: str
+    purpose: str
     options: tuple[str, ...]
     area: str = "engine"
     required: bool = True
@@ -139,7 +139,7 @@ def check_feature(
         name=feature.name,
         status=status,
         found=observed,
-        why=feature.why,
+        why=feature.purpose,
         area=feature.area,
         remedy=_suggest_remedy(status, missing),
     )

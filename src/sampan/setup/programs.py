@@ -54,50 +54,52 @@ def check_programs(
     package_manager: str, required: Sequence[HostDependency] = dependencies.DEPENDENCIES
 ) -> list[Finding]:
     """Check the needed programs and libraries; `package_manager` selects the install command."""
-    return [_check_program(need, package_manager) for need in required]
+    return [_check_program(dependency, package_manager) for dependency in required]
 
 
-def _check_program(need: HostDependency, package_manager: str) -> Finding:
+def _check_program(dependency: HostDependency, package_manager: str) -> Finding:
     """Report a dependency; if it is unusable, the remedy is its install command.
 
     It is then MISSING if required, else OPTIONAL.
     """
-    is_installed, observed = find_installed(need)
-    command = dependencies.make_install_command([need], package_manager)
+    is_installed, observed = find_installed(dependency)
+    command = dependencies.make_install_command([dependency], package_manager)
     return Finding(
-        name=need.name,
-        status=FindingStatus.OK if is_installed else get_absence_status(required=need.required),
+        name=dependency.name,
+        status=FindingStatus.OK
+        if is_installed
+        else get_absence_status(required=dependency.required),
         found=observed,
-        why=need.purpose,
-        area=need.area,
+        why=dependency.purpose,
+        area=dependency.area,
         remedy="" if is_installed else " ".join(command),
-        need=None if is_installed else need,
+        dependency=None if is_installed else dependency,
     )
 
 
-def find_installed(need: HostDependency) -> tuple[bool, str]:
+def find_installed(dependency: HostDependency) -> tuple[bool, str]:
     """Return whether a usable version is installed, and a description of what was found.
 
     A library must load, a program must not be too old, BusyBox must be static, and the certificate
     store must have a CA.
     """
-    if need is dependencies.CERTIFICATES:
+    if dependency is dependencies.CERTIFICATES:
         count = ssl.create_default_context().cert_store_stats()["x509_ca"]
         return count > 0, f"{count} CAs" if count else "none trusted"
-    if need.library:
+    if dependency.library:
         try:
-            ctypes.CDLL(need.library)
+            ctypes.CDLL(dependency.library)
         except OSError:
             return False, "not installed"
-        return True, need.library
-    path = need.find()
+        return True, dependency.library
+    path = dependency.find()
     if not path:
         return False, "not installed"
-    if need is dependencies.BUSYBOX and not is_static(Path(path)):
+    if dependency is dependencies.BUSYBOX and not is_static(Path(path)):
         return False, "not statically linked"
     program = path.rpartition("/")[2]
     # Few of the rootless dependencies print a version.
-    version = "" if need in dependencies.ROOTLESS_DEPENDENCIES else _read_version(path)
+    version = "" if dependency in dependencies.ROOTLESS_DEPENDENCIES else _read_version(path)
     if is_too_old(program, version):
         minimum = ".".join(map(str, MIN_VERSIONS[program]))
         return False, f"{program} {version}, older than {minimum}"

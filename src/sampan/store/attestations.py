@@ -56,9 +56,11 @@ def find_statements(
 ) -> list[StoredStatement]:
     """Return the stored statements about one platform's image. Blocks."""
     manifest = root_manifests.find_platform_manifest(named_image)
-    if manifest is None or named_image.top is None:
+    if manifest is None or named_image.root_digest is None:
         return []
-    entries = list_attestation_entries(root_manifests.find_document(named_image.top), manifest)
+    entries = list_attestation_entries(
+        root_manifests.find_document(named_image.root_digest), manifest
+    )
     documents = [root_manifests.find_document(entry.digest) for entry in entries]
     return [
         StoredStatement(layer, (layer.annotations or {}).get(PREDICATE_ANNOTATION, ""))

@@ -30,7 +30,7 @@ from sampan.lib.atomicfile import fsync_dir, write_all
 from sampan.linux.sync import start_writeback
 from sampan.oci.digest import SHA256_PREFIX, Digest, get_hex, parse_digest
 from sampan.store.disk import measure_allocated
-from sampan.store.trees.members import NoSpace, is_full
+from sampan.store.trees.members import NoSpace, is_no_space_error
 
 MIN_PARTIAL_BYTES = 1 << 20  # smaller downloads are not worth resuming
 
@@ -54,14 +54,14 @@ class BlobNotFound(NotFound):
         self.digest = digest
 
 
-class WrongBlobDigest(DataLoss):
+class BlobDigestMismatch(DataLoss):
     def __init__(self, *, expected: Digest, actual: Digest) -> None:
         super().__init__(f"content has digest {actual}, expected {expected}")
         self.expected = expected
         self.actual = actual
 
 
-class WrongSize(DataLoss):
+class BlobSizeMismatch(DataLoss):
     def __init__(self, *, expected_bytes: int, actual_bytes: int) -> None:
         super().__init__(f"content has {actual_bytes} bytes, expected {expected_bytes}")
         self.expected_bytes = expected_bytes
@@ -74,7 +74,7 @@ def _reporting_full_disk() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if is_full(error):
+        if is_no_space_error(error):
             raise NoSpace("content") from error
         raise
 
@@ -162,16 +162,16 @@ class BlobWriter:
     ) -> ContentBlob:
         """Verify the blob, make it durable and visible, and close the writer.
 
-        Raises WrongBlobDigest or WrongSize without publishing the blob, NoSpace if the disk is
-        full, and Internal if the writer is closed.
+        Raises BlobDigestMismatch or BlobSizeMismatch without publishing the blob, NoSpace if the
+        disk is full, and Internal if the writer is closed.
         """
         if not self._is_open:
             raise Internal("the content writer is closed")
         self._flush_buffer()
         if expected_size is not None and expected_size != self._size:
-            raise WrongSize(expected_bytes=expected_size, actual_bytes=self._size)
+            raise BlobSizeMismatch(expected_bytes=expected_size, actual_bytes=self._size)
         if expected is not None and expected != self.digest:
-            raise WrongBlobDigest(expected=expected, actual=self.digest)
+            raise BlobDigestMismatch(expected=expected, actual=self.digest)
         with _reporting_full_disk():
             os.fchmod(self._descriptor, 0o400)
             # Sync before the rename, so that a visible blob is complete after a crash.
@@ -273,16 +273,16 @@ class ContentStore:
         return PartialWriter(self.publish, path, descriptor)
 
     def put(self, data: bytes, expected: Digest | None = None) -> ContentBlob:
-        """Store `data` durably, unless it is present. Raises WrongBlobDigest and NoSpace."""
+        """Store `data` durably, unless it is present. Raises BlobDigestMismatch and NoSpace."""
         with self.writer() as writer:
             writer.write(data)
             if self.has(writer.digest) and expected in {None, writer.digest}:
                 return ContentBlob(writer.digest, writer.size_bytes)
             return writer.commit(expected)
 
-    def publish(self, written: Path, digest: Digest) -> None:
+    def publish(self, temp_path: Path, digest: Digest) -> None:
         """Rename a finished, fsynced file to its digest. For writers only."""
-        written.rename(self.path(digest))
+        temp_path.rename(self.path(digest))
         fsync_dir(self._blobs)
 
     def path(self, digest: Digest) -> Path:

@@ -45,8 +45,8 @@ class GarbageCollector(StoreUser, kw_only=True):
     documents whose ids are diff ids; a full collection removes those of layers that no image has.
     """
 
-    active: Callable[[], Iterable[str]]
-    by_layer: Sequence[Documents] = ()
+    list_active: Callable[[], Iterable[str]]
+    layer_documents: Sequence[Documents] = ()
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def collect(self, *, only_released: bool = False) -> CollectedGarbage:
@@ -99,7 +99,10 @@ class GarbageCollector(StoreUser, kw_only=True):
         It also has all active snapshots and the parts of pruned images, but does not consider
         leases.
         """
-        marked = {*(LAYER_PREFIX + key for key in self.active()), *self.images.uses.count(parts)}
+        marked = {
+            *(LAYER_PREFIX + key for key in self.list_active()),
+            *self.images.uses.count(parts),
+        }
         # Read pruned images last: a prune copies an image there before deleting its row.
         return marked.union(
             *(pruned_image.parts for pruned_image in self.images.pruned.read_all().values())
@@ -107,7 +110,7 @@ class GarbageCollector(StoreUser, kw_only=True):
 
     def _sweep_documents(self) -> None:
         """Delete the `layer_documents` of layers that no image has."""
-        for documents in self.by_layer:
+        for documents in self.layer_documents:
             if unused := set(documents.list_ids("")):
                 for image in self.images.list():
                     unused.difference_update(image.spec.rootfs.diff_ids)

@@ -44,7 +44,7 @@ class NamedImage(Struct, frozen=True):
     """
 
     image: Image
-    top: Digest | None = None
+    root_digest: Digest | None = None
 
 
 class LocalLayer(Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Image tags, repository digests and lookup.
 
-A name refers to an image and to its root manifest, `top` (root_manifests.py). The image rows are in
-image_rows.py.
+A name refers to an image and to its root manifest, `root_digest` (root_manifests.py). The image
+rows are in image_rows.py.
 """
 
 import re
@@ -64,12 +64,12 @@ class ImageStore(ImageRows):
         image_id: Digest,
         *,
         by_user: bool = True,
-        top: Digest | None = None,
+        root_digest: Digest | None = None,
     ) -> Digest | None:
         """Point a tag at an image; return the previous image's ID if it was different.
 
-        A released image becomes owned again. Only `by_user` updates LastTagTime. `top` must be a
-        known root manifest that contains the image. Raises NoSuchImage.
+        A released image becomes owned again. Only `by_user` updates LastTagTime. `root_digest` must
+        be a known root manifest that contains the image. Raises NoSuchImage.
         """
         name = str(reference.with_default_tag())
         with self._database.transaction() as cursor:
@@ -79,7 +79,7 @@ class ImageStore(ImageRows):
             if not has_image(cursor, image_id):
                 raise NoSuchImage(image_id)
             cursor.execute(
-                "INSERT OR REPLACE INTO image_refs VALUES (?, ?, ?)", (name, image_id, top)
+                "INSERT OR REPLACE INTO image_refs VALUES (?, ?, ?)", (name, image_id, root_digest)
             )
             cursor.execute(DELETE_UNNAMED_SQL)
             cursor.execute(RECLAIM_QUERY, (gotime.now_ns() if by_user else 0, image_id))
@@ -87,23 +87,24 @@ class ImageStore(ImageRows):
 
     def publish(
         self,
-        top: Digest,
+        root_digest: Digest,
         members: Mapping[Digest, Digest],
         *,
         tags: Sequence[Reference] = (),
         repositories: Sequence[str] = (),
         by_user: bool = False,
     ) -> Image:
-        """Record `members` as the platforms of `top`; return the best image for this host.
+        """Record `members` as the platforms of `root_digest`; return the best image for this host.
 
-        `members` maps manifest digests to image IDs; earlier members remain. `top` gets the `tags`,
-        and a repository digest in each of `repositories`. Released members become owned again; only
-        `by_user` updates LastTagTime. All documents must be in the content store, under a lease.
-        Raises NoSuchImage.
+        `members` maps manifest digests to image IDs; earlier members remain. `root_digest` gets the
+        `tags`, and a repository digest in each of `repositories`. Released members become owned
+        again; only `by_user` updates LastTagTime. All documents must be in the content store, under
+        a lease. Raises NoSuchImage.
         """
         with self._publish_lock:
             existing = {
-                member.manifest: member.image for member in self.root_manifests.list_members(top)
+                member.manifest: member.image
+                for member in self.root_manifests.list_members(root_digest)
             }
             images = [self.get(image_id) for image_id in {**existing, **members}.values()]
             host_image_id = _choose_for_host(images)
@@ -112,7 +113,12 @@ class ImageStore(ImageRows):
                     if not has_image(cursor, image_id):
                         raise NoSuchImage(image_id)
                 write_root_manifest(
-                    cursor, top, members, host_image_id, tags=tags, repositories=repositories
+                    cursor,
+                    root_digest,
+                    members,
+                    host_image_id,
+                    tags=tags,
+                    repositories=repositories,
                 )
                 tagged_ns = gotime.now_ns() if by_user else 0
                 cursor.executemany(
@@ -120,20 +126,20 @@ class ImageStore(ImageRows):
                 )
         return self.get(host_image_id)
 
-    def remove_platform(self, top: Digest, image: Digest) -> None:
-        """Remove one platform's image from `top`, which must have another.
+    def remove_platform(self, root_digest: Digest, image: Digest) -> None:
+        """Remove one platform's image from `root_digest`, which must have another.
 
-        The names of `top` move to the remaining image that best fits this host.
+        The names of `root_digest` move to the remaining image that best fits this host.
         """
         with self._publish_lock:
             remaining = [
                 member.image
-                for member in self.root_manifests.list_members(top)
+                for member in self.root_manifests.list_members(root_digest)
                 if member.image != image
             ]
             host_image_id = _choose_for_host([self.get(image_id) for image_id in remaining])
             with self._database.transaction() as cursor:
-                remove_member(cursor, top, image, host_image_id)
+                remove_member(cursor, root_digest, image, host_image_id)
 
     def untag(self, reference: Reference) -> None:
         """Remove a tag (default `latest`) or a name@digest. Idempotent; the image is retained.
@@ -166,15 +172,16 @@ class ImageStore(ImageRows):
         with self._database.transaction() as cursor:
             cursor.execute(_INSERT_DIGEST, (name, digest, image_id))
 
-    def set_top(self, image_id: Digest, top: Digest, repository: str) -> None:
-        """Record that a locally built image was pushed as `top`; ignore a removed image.
+    def set_root_manifest(self, image_id: Digest, root_digest: Digest, repository: str) -> None:
+        """Record that a locally built image was pushed as `root_digest`; ignore a removed image.
 
-        Adds the digest in `repository`, and sets `top` on the image's tags that have none.
+        Adds the digest in `repository`, and sets `root_digest` on the image's tags that have none.
         """
         with self._database.transaction() as cursor:
-            cursor.execute(_INSERT_DIGEST, (repository, top, image_id))
+            cursor.execute(_INSERT_DIGEST, (repository, root_digest, image_id))
             cursor.execute(
-                "UPDATE image_refs SET top = ? WHERE image = ? AND top IS NULL", (top, image_id)
+                "UPDATE image_refs SET top = ? WHERE image = ? AND top IS NULL",
+                (root_digest, image_id),
             )
 
     def list_digests(self, image_id: Digest) -> Texts:
@@ -241,15 +248,17 @@ class ImageStore(ImageRows):
         index = find_best_platform([image.spec.platform for image in images], platform)
         if index is None:
             raise PlatformMismatch(text, requested=platform, actual=named_image.image.spec.platform)
-        return NamedImage(images[index], named_image.top)
+        return NamedImage(images[index], named_image.root_digest)
 
     def list_other_platforms(self, named_image: NamedImage) -> Images:
         """Return the image's other locally stored platforms."""
         members = (
-            self.root_manifests.list_members(named_image.top) if named_image.top is not None else []
+            self.root_manifests.list_members(named_image.root_digest)
+            if named_image.root_digest is not None
+            else []
         )
-        replacements = dict.fromkeys(member.image for member in members)
-        return [self.get(image_id) for image_id in replacements if image_id != named_image.image.id]
+        image_ids = dict.fromkeys(member.image for member in members)
+        return [self.get(image_id) for image_id in image_ids if image_id != named_image.image.id]
 
     def resolve_all_platforms(self, text: str) -> set[Digest]:
         """Return the ids of all local platforms of an image. Raises as `resolve` does."""

@@ -38,7 +38,7 @@ from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import LayerFormat, ensure_format
 
-DEFAULT_FORM = LayerFormat()
+DEFAULT_LAYER_FORMAT = LayerFormat()
 
 
 class Attestation(Struct, frozen=True):
@@ -69,9 +69,9 @@ class IndexWriter(StoreUser, kw_only=True):
         image: Image,
         lease: Lease,
         annotations: Mapping[str, str] | None = None,
-        form: LayerFormat = DEFAULT_FORM,
+        layer_format: LayerFormat = DEFAULT_LAYER_FORMAT,
     ) -> Descriptor:
-        """Pack an image's layers in `form` and store a manifest of them.
+        """Pack an image's layers in `layer_format` and store a manifest of them.
 
         Compressed blobs replace the plain ones in all images.
         """
@@ -80,9 +80,11 @@ class IndexWriter(StoreUser, kw_only=True):
         for layer in layers:
             lease.add_content(layer.digest)
             if layer.digest not in packed:
-                packed[layer.digest] = ensure_format(self.content, layer, lease, form)
-        config_type = mediatypes.OCI_CONFIG if form.is_oci else mediatypes.DOCKER_CONFIG
-        manifest_type = mediatypes.OCI_MANIFEST if form.is_oci else mediatypes.DOCKER_MANIFEST
+                packed[layer.digest] = ensure_format(self.content, layer, lease, layer_format)
+        config_type = mediatypes.OCI_CONFIG if layer_format.is_oci else mediatypes.DOCKER_CONFIG
+        manifest_type = (
+            mediatypes.OCI_MANIFEST if layer_format.is_oci else mediatypes.DOCKER_MANIFEST
+        )
         size = self.content.size(image.id)
         document = Manifest(
             mediaType=manifest_type,
@@ -131,7 +133,7 @@ class IndexWriter(StoreUser, kw_only=True):
 
     def publish(
         self,
-        top: Descriptor,
+        root: Descriptor,
         parts: Sequence[IndexPart],
         *,
         tags: Sequence[Reference],
@@ -143,7 +145,7 @@ class IndexWriter(StoreUser, kw_only=True):
         """
         members = {part.manifest.digest: part.image.id for part in parts}
         return self.images.publish(
-            top.digest, members, tags=tags, repositories=repositories, by_user=bool(tags)
+            root.digest, members, tags=tags, repositories=repositories, by_user=bool(tags)
         )
 
     def _write_attestations(

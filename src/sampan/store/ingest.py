@@ -162,11 +162,11 @@ class LayerIngest:
         self._snapshotter = snapshotter
         self._lease = lease
         self._suspended = False
-        self._to_blob = _Pipe()
-        self._to_tree = _Pipe()
+        self._blob_pipe = _Pipe()
+        self._extract_pipe = _Pipe()
         self._decompressed = _Pipe()
         self._expected: tuple[Digest | None, int | None] = (None, None)
-        self._info: ContentBlob | None = None
+        self._blob: ContentBlob | None = None
         self._unpacked: ExtractResult | None = None
         self._failure: BaseException | None = None
         self._handed_over = False
@@ -181,8 +181,8 @@ class LayerIngest:
         self._threads = [
             threading.Thread(target=self._run_worker, args=(work, pipe), name=f"layer-{name}")
             for name, work, pipe in (
-                ("blob", self._store_blob, self._to_blob),
-                ("tree", self._extract, self._to_tree),
+                ("blob", self._store_blob, self._blob_pipe),
+                ("tree", self._extract, self._extract_pipe),
             )
         ]
         for thread in self._threads:
@@ -197,8 +197,8 @@ class LayerIngest:
     def write(self, chunk: Bytes) -> None:
         """Queue the next chunk, blocking while the threads are behind. Raises their failure."""
         self._raise_if_failed()
-        self._to_blob.write(chunk)
-        self._to_tree.write(chunk)
+        self._blob_pipe.write(chunk)
+        self._extract_pipe.write(chunk)
 
     def try_write(self, chunk: Bytes) -> bool:
         """Queue the next chunk unless that would block; return whether it was queued.
@@ -206,10 +206,10 @@ class LayerIngest:
         Raises the threads' failure.
         """
         self._raise_if_failed()
-        if self._to_blob.is_full or self._to_tree.is_full:
+        if self._blob_pipe.is_full or self._extract_pipe.is_full:
             return False
-        self._to_blob.write(chunk)
-        self._to_tree.write(chunk)
+        self._blob_pipe.write(chunk)
+        self._extract_pipe.write(chunk)
         return True
 
     def finish(
@@ -217,21 +217,21 @@ class LayerIngest:
     ) -> IngestedLayer:
         """Commit the blob and hand the filled stage to the caller.
 
-        Raises WrongBlobDigest, WrongSize, or the error that made the archive unreadable.
+        Raises BlobDigestMismatch, BlobSizeMismatch, or the error that made the archive unreadable.
         """
         self._raise_if_failed()
         self._expected = (expected, expected_size)
-        self._to_blob.end()
-        self._to_tree.end()
+        self._blob_pipe.end()
+        self._extract_pipe.end()
         self._join()
         self._raise_if_failed()
-        assert self._info is not None
+        assert self._blob is not None
         assert self._unpacked is not None
-        diff_id = self._unpacked.diff_id or self._info.digest
+        diff_id = self._unpacked.diff_id or self._blob.digest
         self._handed_over = True
         return IngestedLayer(
-            self._info.digest,
-            self._info.size_bytes,
+            self._blob.digest,
+            self._blob.size_bytes,
             diff_id,
             self._unpacked.compression,
             self._stage,
@@ -248,7 +248,7 @@ class LayerIngest:
     def suspend(self) -> None:
         """Stop and drop the stage, but keep the blob's bytes for a later download."""
         self._suspended = True
-        self._to_blob.end()
+        self._blob_pipe.end()
         self._threads[0].join()
         self.discard()
 
@@ -282,7 +282,7 @@ class LayerIngest:
         self._abort_pipes()
 
     def _abort_pipes(self) -> None:
-        for pipe in (self._to_blob, self._to_tree, self._decompressed):
+        for pipe in (self._blob_pipe, self._extract_pipe, self._decompressed):
             pipe.abort()
 
     def _store_blob(self) -> None:
@@ -291,21 +291,21 @@ class LayerIngest:
         The commit verifies the digest and size that `finish` was given.
         """
         with self._writer as writer:
-            writer.hash_resumed(lambda: self._to_blob.aborted or self._suspended)
-            while chunk := self._to_blob.read(CHUNK):
+            writer.hash_resumed(lambda: self._blob_pipe.aborted or self._suspended)
+            while chunk := self._blob_pipe.read(CHUNK):
                 writer.write(chunk)
                 self._snapshotter.early_sync.record_write(len(chunk))
             if self._suspended:
                 writer.suspend()
                 return
             self._lease.add_content(writer.digest)
-            self._info = writer.commit(*self._expected)
+            self._blob = writer.commit(*self._expected)
 
     def _extract(self) -> None:
         """Extract the resumed and the incoming bytes into the stage, and set `_unpacked`."""
         # the blob's thread hashes the same bytes if they aren't compressed
         with self._partial_file:
-            source = _ResumingReader(self._partial_file, self.resumed_bytes, self._to_tree)
+            source = _ResumingReader(self._partial_file, self.resumed_bytes, self._extract_pipe)
             self._unpacked = extract(
                 source, self._stage.path, hash_uncompressed=False, read_ahead=self._read_ahead
             )
@@ -324,7 +324,7 @@ class LayerIngest:
             self._decompressed.end()
 
         thread = threading.Thread(
-            target=self._run_worker, args=(work, self._to_tree), name="layer-plain"
+            target=self._run_worker, args=(work, self._extract_pipe), name="layer-plain"
         )
         thread.start()
         try:

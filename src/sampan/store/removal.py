@@ -16,18 +16,18 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 def remove_tree(path: Path | str, *, dir_fd: int | None = None) -> None:
     """Remove a directory recursively. Raises OSError, possibly after a partial removal."""
-    top = os.open(path, _DIR_FLAGS, dir_fd=dir_fd)
+    root_fd = os.open(path, _DIR_FLAGS, dir_fd=dir_fd)
     try:
-        while names := os.listdir(top):  # noqa: PTH208 - a descriptor
+        while names := os.listdir(root_fd):  # noqa: PTH208 - a descriptor
             for name in names:
-                _remove_entry(top, name, top)
+                _remove_entry(root_fd, name, root_fd)
     finally:
-        os.close(top)
+        os.close(root_fd)
     os.rmdir(path, dir_fd=dir_fd)
 
 
-def _remove_entry(directory: int, name: str, top: int) -> None:
-    """Remove the tree `name` in the open directory, moving too deep subtrees up into `top`."""
+def _remove_entry(directory: int, name: str, root_fd: int) -> None:
+    """Remove the tree `name` in the open directory, moving too deep subtrees up into `root_fd`."""
     stack = _unlink_or_push(directory, name, [])
     try:
         while stack:
@@ -40,7 +40,7 @@ def _remove_entry(directory: int, name: str, top: int) -> None:
             else:
                 child = names.pop()
                 if _is_directory(current, child):
-                    os.rename(child, secrets.token_hex(16), src_dir_fd=current, dst_dir_fd=top)
+                    os.rename(child, secrets.token_hex(16), src_dir_fd=current, dst_dir_fd=root_fd)
                 else:
                     os.unlink(child, dir_fd=current)
     finally:

@@ -1,4 +1,4 @@
-"""Root manifests (`top`): the manifest or index that a registry tag points to.
+"""Root manifests (`root_digest`): the manifest or index that a registry tag points to.
 
 A name records the digest of its root manifest, and the content store has the exact bytes. A copy of
 the image therefore has the same digest, on which signatures, attestations and pins depend. The
@@ -44,7 +44,7 @@ class PlatformImage(Struct, frozen=True):
     image: Digest
 
 
-class _Links(Struct, frozen=True):
+class _References(Struct, frozen=True):
     documents: tuple[Digest, ...] = ()
     blobs: tuple[Digest, ...] = ()
 
@@ -55,7 +55,7 @@ class RootManifests:
     def __init__(self, database: Database, content: ContentStore) -> None:
         self._database = database
         self._content = content
-        self._links_cache: dict[Digest, _Links] = {}
+        self._references_cache: dict[Digest, _References] = {}
 
     def find_document(self, digest: Digest) -> Manifest | Index | None:
         """Read a manifest or index; return None if it is not stored."""
@@ -121,10 +121,14 @@ class RootManifests:
 
     def find_platform_manifest(self, named_image: NamedImage) -> Digest | None:
         """Return the digest of the image's platform manifest, else of its root, or None."""
-        members = self.list_members(named_image.top) if named_image.top is not None else []
+        members = (
+            self.list_members(named_image.root_digest)
+            if named_image.root_digest is not None
+            else []
+        )
         return next(
             (member.manifest for member in members if member.image == named_image.image.id),
-            named_image.top,
+            named_image.root_digest,
         )
 
     def list_repo_digests(self, root: Digest) -> list[Reference]:
@@ -172,28 +176,28 @@ class RootManifests:
             digest = pending.pop()
             if digest in seen:
                 continue
-            links = self._read_links(digest)
+            links = self._read_references(digest)
             pending += links.documents
             for blob_digest in (digest, *links.blobs):
                 if blob_digest not in seen:
                     seen.add(blob_digest)
                     yield blob_digest
 
-    def _read_links(self, digest: Digest) -> _Links:
+    def _read_references(self, digest: Digest) -> _References:
         """Return the manifests and blobs that the document with this digest refers to, cached.
 
         A missing or unparsable document has no references.
         """
-        links = self._links_cache.get(digest)
+        links = self._references_cache.get(digest)
         if links is None:
             try:
                 document = self.find_document(digest)
             except (InvalidArgument, Unsupported):  # not a manifest, so treat it as a leaf blob
-                links = self._links_cache[digest] = _Links()
+                links = self._references_cache[digest] = _References()
                 return links
             if document is None:
-                return _Links()  # not cached, because it may be stored later
-            links = self._links_cache[digest] = _extract_links(document)
+                return _References()  # not cached, because it may be stored later
+            links = self._references_cache[digest] = _extract_references(document)
         return links
 
 
@@ -206,15 +210,17 @@ def find_manifest(content: ContentStore, image: Image) -> Manifest | None:
     return manifest if isinstance(manifest, Manifest) else None
 
 
-def _extract_links(document: Manifest | Index) -> _Links:
+def _extract_references(document: Manifest | Index) -> _References:
     """Return the digests of the manifests and of the other blobs that the document refers to."""
     if isinstance(document, Manifest):
-        return _Links((), (document.config.digest, *(layer.digest for layer in document.layers)))
+        return _References(
+            (), (document.config.digest, *(layer.digest for layer in document.layers))
+        )
     # The index of a build cache has layers.
     manifest_types = mediatypes.MANIFESTS | mediatypes.INDEXES
     documents = [entry.digest for entry in document.manifests if entry.mediaType in manifest_types]
     blobs = [entry.digest for entry in document.manifests if entry.mediaType not in manifest_types]
-    return _Links(tuple(documents), tuple(blobs))
+    return _References(tuple(documents), tuple(blobs))
 
 
 def remove_member(

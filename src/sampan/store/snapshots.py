@@ -34,7 +34,7 @@ from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
 from sampan.linux.mounts import KernelMount, describe_overlay
 from sampan.linux.privileges import read_privileges
-from sampan.linux.sync import EarlySync, sync_file_system
+from sampan.linux.sync import BackgroundSync, sync_file_system
 from sampan.oci.digest import ChainId
 from sampan.store.metadata import Database
 from sampan.store.overlay_probe import OverlayUnsupported, probe_overlay, unmount_stale_probe
@@ -104,7 +104,7 @@ class Snapshotter(SnapshotRows):
         self._stages: set[str] = set()
         self._overlay_error: OverlayUnsupported | None = None
         self._view: ShiftedView | None = None
-        self.early_sync = EarlySync(root, _SYNC_EVERY_BYTES)  # shortens the sync of a commit
+        self.early_sync = BackgroundSync(root, _SYNC_EVERY_BYTES)  # shortens the sync of a commit
 
     def set_shifted_view(self, view: ShiftedView | None) -> None:
         """Use `view` for shifted mounts. Raises OverlayUnsupported if overlay can't use it."""

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
 from sampan.store.disk import measure_allocated
@@ -28,7 +28,7 @@ class Stores(TypedDict):
     workers: Workers
 
 
-class StoreUser(Collaborator, kw_only=True):
+class StoreUser(BaseComponent, kw_only=True):
     """Base class for users of the stores. Run the stores' blocking calls in `workers`."""
 
     content: ContentStore

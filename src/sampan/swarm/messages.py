@@ -19,7 +19,9 @@ from sampan.swarm.networkstate import NodeNetworks
 from sampan.wire.services import DriverConfig
 
 
-class DownMessage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="kind"):
+class BaseManagerMessage(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="kind"
+):
     """A message from the manager to the agent. Older versions rely on each class's `tag`."""
 
 
@@ -36,26 +38,26 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     exchange_addr: str = ""  # where it serves other nodes while it is a worker
 
 
-class Welcome(DownMessage, frozen=True, kw_only=True, tag="welcome"):
+class Welcome(BaseManagerMessage, frozen=True, kw_only=True, tag="welcome"):
     """The first message of a session. `period_ns` is the time between two heartbeats."""
 
     session: str
     period_ns: int
 
 
-class NodeUpdate(DownMessage, frozen=True, kw_only=True, tag="myself"):
+class NodeUpdate(BaseManagerMessage, frozen=True, kw_only=True, tag="myself"):
     """The node as the store has it."""
 
     node: Node
 
 
-class ManagerAddresses(DownMessage, frozen=True, kw_only=True, tag="managers"):
+class ManagerAddresses(BaseManagerMessage, frozen=True, kw_only=True, tag="managers"):
     """The addresses of all managers, as host:port."""
 
     addresses: tuple[str, ...]
 
 
-class Assigned(DownMessage, frozen=True, kw_only=True, omit_defaults=True, tag="assigned"):
+class Assigned(BaseManagerMessage, frozen=True, kw_only=True, omit_defaults=True, tag="assigned"):
     """The tasks that the node must run, or the changes to them.
 
     With `complete`, the node must remove all tasks, secrets and configs that aren't listed.
@@ -87,7 +89,7 @@ class TaskLogOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     until_ns: int = 0
 
 
-class LogsWanted(DownMessage, frozen=True, kw_only=True, tag="logswanted"):
+class SubscribeLogs(BaseManagerMessage, frozen=True, kw_only=True, tag="logswanted"):
     """Subscribes to the logs of some of this node's tasks."""
 
     subscription: str
@@ -95,34 +97,34 @@ class LogsWanted(DownMessage, frozen=True, kw_only=True, tag="logswanted"):
     options: TaskLogOptions
 
 
-class LogsUnwanted(DownMessage, frozen=True, kw_only=True, tag="logsunwanted"):
+class UnsubscribeLogs(BaseManagerMessage, frozen=True, kw_only=True, tag="logsunwanted"):
     """Cancels a log subscription."""
 
     subscription: str
 
 
-class Alive(DownMessage, frozen=True, kw_only=True, tag="alive"):
+class Keepalive(BaseManagerMessage, frozen=True, kw_only=True, tag="alive"):
     """A keepalive."""
 
 
-class Barrier(DownMessage, frozen=True, kw_only=True, tag="barrier"):
+class Barrier(BaseManagerMessage, frozen=True, kw_only=True, tag="barrier"):
     """A marker that the agent acknowledges when it has applied all earlier messages."""
 
     number: int
 
 
-class ManagerShutdown(DownMessage, frozen=True, kw_only=True, tag="goodbye"):
+class ManagerShutdown(BaseManagerMessage, frozen=True, kw_only=True, tag="goodbye"):
     """Tells the agent to reconnect to another manager."""
 
 
-Down = (
+ManagerMessage = (
     Welcome
     | NodeUpdate
     | ManagerAddresses
     | Assigned
-    | LogsWanted
-    | LogsUnwanted
-    | Alive
+    | SubscribeLogs
+    | UnsubscribeLogs
+    | Keepalive
     | Barrier
     | ManagerShutdown
 )
@@ -154,4 +156,4 @@ class LogLines(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ended: bool = False
 
 
-DOWN: msgspec.json.Decoder[Down] = msgspec.json.Decoder(Down)
+MESSAGE_DECODER: msgspec.json.Decoder[ManagerMessage] = msgspec.json.Decoder(ManagerMessage)

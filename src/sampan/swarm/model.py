@@ -358,7 +358,7 @@ class Network(Object, frozen=True, kw_only=True, omit_defaults=True):
         return self.name
 
 
-class Edition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ContentRevision(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An earlier revision of a secret's or config's content; `data` is base64."""
 
     number: int
@@ -375,7 +375,7 @@ class File(Object, frozen=True, kw_only=True, omit_defaults=True):
 
     edition: int = 1
     since_ns: int = 0
-    earlier: tuple[Edition, ...] = ()
+    earlier: tuple[ContentRevision, ...] = ()
     signal: str = ""
 
 

@@ -20,7 +20,7 @@ from sampan.swarm.networkindex import NetworkIndex, is_relevant, map_node_addres
 from sampan.swarm.networkstate import IngressPort, NodeNetworks
 from sampan.swarm.orchestrator.policies import is_ingress, list_networks
 from sampan.swarm.orchestrator.tasks import is_on_node, is_serving
-from sampan.swarm.service_labels import get_proxy_protocol, is_source_kept
+from sampan.swarm.service_labels import get_proxy_protocol, preserves_source_ip
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import StoreCommit
 from sampan.swarm.store.tables import Tables
@@ -225,8 +225,8 @@ class NetworkStates:
 
     def _list_ports(self) -> Iterator[IngressPort]:
         """Yield all services' published ports of the routing mesh, with their backends."""
-        mesh = next((network for network in self._tables.all(Network) if network.ingress), None)
-        if mesh is None:
+        ingress = next((network for network in self._tables.all(Network) if network.ingress), None)
+        if ingress is None:
             return
         for service in self._tables.all(Service):
             ports = service.endpoint.ports if service.endpoint else ()
@@ -235,14 +235,14 @@ class NetworkStates:
             ):
                 continue
             tasks = sorted(self._tables.list_service_tasks(service.id), key=lambda task: task.id)
-            backends = _list_addresses(filter(self._is_backend, tasks), mesh.id)
+            backends = _list_addresses(filter(self._is_backend, tasks), ingress.id)
             for port in published:
                 yield IngressPort(
                     protocol=port.Protocol or "tcp",
                     published=port.PublishedPort,
                     target=port.TargetPort,
                     backends=backends,
-                    keeps_source=is_source_kept(service.spec, port),
+                    keeps_source=preserves_source_ip(service.spec, port),
                     proxy_protocol=get_proxy_protocol(service.spec, port),
                 )
 

@@ -57,7 +57,7 @@ class Reconciler(ABC, Generic[Key]):
         self.store = store
         self.tables = store.tables
         self.clock = clock
-        self.planned = 0  # number of keys planned, for performance measurements
+        self.planned_count = 0  # number of keys planned, for performance measurements
         self._failing_since_ns = 0  # start of the current run of failed writes, or 0
         self._pending: dict[Key, None] = {}
         self._due: list[tuple[int, int, Key]] = []  # by the monotonic clock
@@ -181,7 +181,7 @@ class Reconciler(ABC, Generic[Key]):
 
         If planning raises, logs the exception, requeues the key in 10 s and returns [].
         """
-        self.planned += 1
+        self.planned_count += 1
         try:
             return [group for group in self.plan(key) if group]
         except Exception:  # one bad object must not block all others

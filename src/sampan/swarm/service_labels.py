@@ -34,11 +34,11 @@ SCALE_CPU = "org.sampan.scale.cpu"
 SCALE_COOLDOWN = "org.sampan.scale.calm"
 SCALE_REQUESTS = "org.sampan.scale.requests"
 DEFAULT_COOLDOWN_NS = 300 * NANOS
-SKIP = "skip"
-WAIT = "wait"
-REPLACE = "replace"
+OVERLAP_SKIP = "skip"
+OVERLAP_WAIT = "wait"
+OVERLAP_REPLACE = "replace"
 SERVICE_LABEL_KEYS = frozenset(
-    key for key, label in table.KNOWN_LABELS.items() if label.places == (table.SERVICE,)
+    key for key, label in table.KNOWN_LABELS.items() if label.object_types == (table.SERVICE,)
 )
 LABEL_PREFIXES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
 _PROC_PATH = compile_lazily(r"/+proc(/(\d+|self)(/task.*)?)?")
@@ -64,7 +64,7 @@ _parse_schedule_cached = lru_cache(maxsize=1000)(parse_schedule)
 
 def get_overlap(spec: ServiceSpec) -> str:
     """Return the policy for overlapping job runs: skip (the default), wait or replace."""
-    return read_labels(spec.Labels).get(OVERLAP) or SKIP
+    return read_labels(spec.Labels).get(OVERLAP) or OVERLAP_SKIP
 
 
 def get_rebalance_ns(spec: ServiceSpec) -> int:
@@ -159,7 +159,7 @@ def keep_scaled_replicas(new: ServiceSpec, old: ServiceSpec | None) -> ServiceSp
     )
 
 
-def is_source_kept(spec: ServiceSpec, port: PortConfig) -> bool:
+def preserves_source_ip(spec: ServiceSpec, port: PortConfig) -> bool:
     """Return whether tasks see the client's own address at this port of the routing mesh."""
     with suppress(InvalidArgument):
         return (port.TargetPort, port.Protocol or "tcp") in _list_label_ports(spec, KEEP_SOURCE)
@@ -231,8 +231,10 @@ def check_labels(spec: ServiceSpec) -> None:
             raise InvalidArgument("a schedule requires mode replicated-job or global-job")
     elif TIMEZONE in labels or OVERLAP in labels:
         raise InvalidArgument(f"a time zone or an overlap policy requires {SCHEDULE}")
-    if get_overlap(spec) not in {SKIP, WAIT, REPLACE}:
-        raise InvalidArgument(f"{OVERLAP} must be {SKIP}, {WAIT} or {REPLACE}")
+    if get_overlap(spec) not in {OVERLAP_SKIP, OVERLAP_WAIT, OVERLAP_REPLACE}:
+        raise InvalidArgument(
+            f"{OVERLAP} must be {OVERLAP_SKIP}, {OVERLAP_WAIT} or {OVERLAP_REPLACE}"
+        )
     _check_ports(spec)
     _parse_scaling(spec)
     if _parse_rebalance_ns(spec) and spec.Mode.Replicated is None:
@@ -282,9 +284,9 @@ def list_label_warnings(spec: ServiceSpec) -> list[str]:
     warnings = table.check_labels(service_labels, table.SERVICE)
     warnings += table.check_labels(
         {
-            k: v
-            for k, v in container_labels.items()
-            if k not in SERVICE_LABEL_KEYS or k not in service_labels
+            key: value
+            for key, value in container_labels.items()
+            if key not in SERVICE_LABEL_KEYS or key not in service_labels
         },
         table.TASK,
     )

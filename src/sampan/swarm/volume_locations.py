@@ -48,8 +48,8 @@ from sampan.swarm.volume_moves import (
 from sampan.wire.extensions.labels import read_labels
 
 MAX_ATTEMPTS = 10
-REMOVE = "remove"
-SET_ASIDE = "set aside"
+REMOVE_OUTDATED = "remove"
+RENAME_OUTDATED = "set aside"
 SEND_VOLUMES_LABEL = "org.sampan.send-volumes"  # a node label, which only managers can set
 MAX_OFFERS = 100  # per node; a failed send leaves its offer behind
 
@@ -122,11 +122,11 @@ class VolumeLocator:
         location = locate_volume(self._store.tables, task, request.volume, mode)
         record = self._store.tables.find_named(Volume, request.volume)
         version = record.version if record is not None else 0
-        if location.why:
-            return VolumeFetchSource(version=version, why=location.why)
+        if location.unavailable_reason:
+            return VolumeFetchSource(version=version, why=location.unavailable_reason)
         if location.node_id in {"", node_id}:
             recorded_mark = record.mark if record is not None and record.node_id == node_id else ""
-            return VolumeFetchSource(version=version, mark=location.mark or recorded_mark)
+            return VolumeFetchSource(version=version, mark=location.copy_id or recorded_mark)
         source = self._store.tables.find(Node, location.node_id)
         if source is None or not get_exchange_address(source):
             name = get_node_name(source) if source else location.node_id
@@ -143,8 +143,8 @@ class VolumeLocator:
         """Record the caller as the volume's node, and return the new revision.
 
         Creates a missing record, and drops the caller's copy record. If the previous node is down
-        or removed, it is added to `given_up`. Raises OutOfDate if `request.version` is stale,
-        VolumeBusy, or ObjectMissing if the caller has no such desired task.
+        or removed, it is added to `abandoned_nodes`. Raises OutOfDate if `request.version` is
+        stale, VolumeBusy, or ObjectMissing if the caller has no such desired task.
         """
         task, _ = self._get_task(node_id, request)
         tables = self._store.tables
@@ -159,18 +159,18 @@ class VolumeLocator:
             holder_id: copy for holder_id, copy in volume.copies.items() if holder_id != node_id
         }
         previous_node = tables.find(Node, volume.node_id)
-        given_up = set(volume.given_up) - {node_id}
+        abandoned_nodes = set(volume.given_up) - {node_id}
         if volume.node_id != node_id and (
             previous_node is None or previous_node.status.state == NodeState.DOWN
         ):
-            given_up.add(volume.node_id)
+            abandoned_nodes.add(volume.node_id)
         changed = replace(
             volume,
             node_id=node_id,
             mark=request.mark or volume.mark,
             task_id=task.id,
             copies=copies,
-            given_up=tuple(sorted(given_up)),
+            given_up=tuple(sorted(abandoned_nodes)),
         )
         return await self._store.apply(Update(changed))
 
@@ -273,11 +273,12 @@ class VolumeLocator:
         return node
 
     async def collect_outdated(self, node_id: str, names: list[str]) -> dict[str, str]:
-        """Map the caller's outdated volumes to REMOVE or SET_ASIDE; drop their copy records.
+        """Map the caller's outdated volumes to REMOVE_OUTDATED or RENAME_OUTDATED; drop their copy
+        records.
 
         A volume is outdated if another node has it, unless the caller's copy came from `volume
         send` or belongs to a desired task. Old content is retained until the new task runs.
-        SET_ASIDE applies if the caller is in the volume's `given_up`.
+        RENAME_OUTDATED applies if the caller is in the volume's `given_up`.
         """
         tables = self._store.tables
         outdated = {}
@@ -301,7 +302,7 @@ class VolumeLocator:
                     if holder_id != node_id
                 }
                 await self._store.apply(Update(replace(volume, copies=other_copies)))
-            outdated[name] = SET_ASIDE if node_id in volume.given_up else REMOVE
+            outdated[name] = RENAME_OUTDATED if node_id in volume.given_up else REMOVE_OUTDATED
         return outdated
 
     async def record_offer(self, node_id: str, request: VolumeRequest) -> VolumePeer:

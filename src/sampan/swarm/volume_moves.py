@@ -21,8 +21,8 @@ from sampan.wire.services import ServiceSpec, TaskSpec
 from sampan.wire.swarm import NodeSpec
 
 MOVE_OPTION = "move"
-YES = "yes"
-FORCE = "force"
+MODE_YES = "yes"
+MODE_FORCE = "force"
 SLOT_PLACEHOLDER = ".Task.Slot"
 _UNSTABLE_PLACEHOLDERS = (".Node.", ".Task.ID", ".Task.Name")
 _EMPTY_NODE = Node(id="", spec=NodeSpec())
@@ -35,8 +35,8 @@ class VolumeLocation(Struct, frozen=True):
     """
 
     node_id: str = ""
-    mark: str = ""
-    why: str = ""
+    copy_id: str = ""
+    unavailable_reason: str = ""
 
 
 def get_move_mode(mount: Mount) -> str:
@@ -50,7 +50,11 @@ def strip_move_option(mount: Mount) -> Mount:
     volume = mount.VolumeOptions
     if not get_move_mode(mount) or volume is None or volume.DriverConfig is None:
         return mount
-    options = {k: v for k, v in (volume.DriverConfig.Options or {}).items() if k != MOVE_OPTION}
+    options = {
+        key: value
+        for key, value in (volume.DriverConfig.Options or {}).items()
+        if key != MOVE_OPTION
+    }
     driver = replace(volume.DriverConfig, Options=options or None)
     return replace(mount, VolumeOptions=replace(volume, DriverConfig=driver))
 
@@ -88,9 +92,11 @@ def check_moving_volumes(spec: ServiceSpec) -> None:
     for mount in _list_moving_mounts(spec.TaskTemplate):
         driver = mount.VolumeOptions.DriverConfig if mount.VolumeOptions else None
         prefix = f"ContainerSpec: volume {mount.Source or mount.Target} can't move with its task: "
-        if get_move_mode(mount) not in {YES, FORCE}:
+        if get_move_mode(mount) not in {MODE_YES, MODE_FORCE}:
             raise RpcInvalidArgument(
-                prefix + f"volume-opt=move must be {YES} or {FORCE}, not {get_move_mode(mount)!r}"
+                prefix
+                + f"volume-opt=move must be {MODE_YES} or {MODE_FORCE}, "
+                + f"not {get_move_mode(mount)!r}"
             )
         if (mount.Type or "volume") != "volume" or not mount.Source:
             raise RpcInvalidArgument(prefix + "it needs a name (source=...)")
@@ -130,8 +136,8 @@ def locate_volume(tables: Tables, task: Task, name: str, mode: str) -> VolumeLoc
         return VolumeLocation(owner_id)
     reason = f"volume {name} is on node {get_node_name(node) if node else owner_id}, which "
     reason += "is down" if node else "isn't in the swarm any more"
-    if mode != FORCE:
-        return VolumeLocation(owner_id, why=reason)
+    if mode != MODE_FORCE:
+        return VolumeLocation(owner_id, unavailable_reason=reason)
     copies = volume.copies if volume is not None else {}
     live_copies = {
         node_id: copy
@@ -140,9 +146,11 @@ def locate_volume(tables: Tables, task: Task, name: str, mode: str) -> VolumeLoc
         and holder.status.state != NodeState.DOWN
     }
     if not live_copies:
-        return VolumeLocation(owner_id, why=f"{reason}, and no other node has a copy")
+        return VolumeLocation(
+            owner_id, unavailable_reason=f"{reason}, and no other node has a copy"
+        )
     newest = max(live_copies, key=lambda node_id: live_copies[node_id].taken_ns)
-    return VolumeLocation(newest, mark=live_copies[newest].mark)
+    return VolumeLocation(newest, copy_id=live_copies[newest].mark)
 
 
 def _find_last_node(tables: Tables, task: Task, name: str) -> str:

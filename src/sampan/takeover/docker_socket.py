@@ -65,18 +65,18 @@ def take_over_socket(docker: Client, sampan: Client, drop_in: Path = DROP_IN) ->
     if not socket.is_symlink():  # dockerd leaves a stale socket behind
         socket.unlink(missing_ok=True)
         socket.symlink_to(sampan.endpoint.path)
-    service = find_init_system(sampan)
-    if service == "systemd":
+    init_system = find_init_system(sampan)
+    if init_system == "systemd":
         drop_in.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(drop_in, f"[Socket]\nSymlinks={socket}\n".encode(), mode=0o644)
         run_command(["systemctl", "daemon-reload"])
         run_command(["systemctl", "stop", *processes.SAMPAN_UNITS])
         run_command(["systemctl", "start", *processes.SAMPAN_UNITS])
-    elif service == "openrc":
+    elif init_system == "openrc":
         run_command(["rc-service", "sampan", "restart"])
-    if service and not wait_until_reachable(sampan):
+    if init_system and not wait_until_reachable(sampan):
         raise Unavailable("this engine doesn't answer after its restart", hint="see its log")
-    return bool(service)
+    return bool(init_system)
 
 
 def release_socket(docker: Client, drop_in: Path = DROP_IN) -> None:

@@ -84,11 +84,11 @@ class ReverseMigration:
 
         This engine keeps what it had before, and is started again if it is a service.
         """
-        service = find_init_system(self._sampan)
+        init_system = find_init_system(self._sampan)
         self.shut_down_engine(only_migrated=True)
         self.hand_over()
         failures = self.finish()
-        processes.enable_and_start(service, processes.SAMPAN_UNITS)
+        processes.enable_and_start(init_system, processes.SAMPAN_UNITS)
         return failures
 
     def shut_down_engine(self, *, only_migrated: bool = False) -> None:
@@ -281,7 +281,7 @@ class ReverseMigration:
                 ensure_tags(self._docker, image, images[image.id])
         self._retire_containers(data.source)
         created = {sampan_id: docker_id for docker_id, sampan_id in data.containers.items()}
-        maker = ObjectRecreator(
+        recreator = ObjectRecreator(
             self._docker,
             data.source,
             self._journal,
@@ -289,16 +289,18 @@ class ReverseMigration:
             container_ids=created,
             image_ids=images,
         )
-        maker.copy_volumes(is_final=True)
-        maker.create_networks()
-        maker.create_containers()
+        recreator.copy_volumes(is_final=True)
+        recreator.create_networks()
+        recreator.create_containers()
         data.containers = {docker_id: sampan_id for sampan_id, docker_id in created.items()}
-        maker.start(data.source.running)
+        recreator.start(data.source.running)
         assert data.docker is not None
         unmoved = [
             container for container in data.docker.containers if container["Id"] in data.unmoved
         ]
-        failures = maker.failures + start_containers(self._docker, unmoved, self._report.print_line)
+        failures = recreator.failures + start_containers(
+            self._docker, unmoved, self._report.print_line
+        )
         if not failures:
             data.stage = TakeOverStage.RETURNED
             self._journal.clear_archives()

@@ -101,16 +101,16 @@ def stop_and_disable(path: str, units: Sequence[str]) -> str:
     An engine that isn't a service gets SIGTERM. Raises EngineStopTimeout, Internal, OSError.
     """
     pid = find_listener_pid(path)
-    service = detect_init_system(pid, units)
+    init_system = detect_init_system(pid, units)
     name = units[-1].partition(".")[0]
-    if service == "systemd":
+    if init_system == "systemd":
         run_command(["systemctl", "disable", "--now", *_find_installed(units)])
-    elif service == "openrc":
+    elif init_system == "openrc":
         run_command(["rc-service", name, "stop"])
         run_command(["rc-update", "del", name])
     else:
         _terminate(pid)
-    return service
+    return init_system
 
 
 def _find_installed(units: Sequence[str]) -> Sequence[str]:
@@ -136,18 +136,18 @@ def _terminate(pid: int) -> None:
         os.close(pidfd)
 
 
-def enable_and_start(service: str, units: Sequence[str]) -> bool:
-    """Enable and start `units` with the init system `service`; return False if that is "".
+def enable_and_start(init_system: str, units: Sequence[str]) -> bool:
+    """Enable and start `units` with the init system `init_system`; return False if that is "".
 
     Raises Internal if a command fails.
     """
     name = units[-1].partition(".")[0]
-    if service == "systemd":
+    if init_system == "systemd":
         run_command(["systemctl", "enable", "--now", *_find_installed(units)])
-    elif service == "openrc":
+    elif init_system == "openrc":
         run_command(["rc-update", "add", name, "default"])
         run_command(["rc-service", name, "start"])
-    return bool(service)
+    return bool(init_system)
 
 
 def remove_bridges(networks: Iterable[Json]) -> list[str]:

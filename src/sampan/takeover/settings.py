@@ -49,7 +49,7 @@ class PlannedDaemonConfig(Struct, frozen=True):
     """The planned daemon.json (`text`, empty for none), and a line about it for the user."""
 
     text: str
-    about: str
+    summary: str
 
 
 def plan_settings(

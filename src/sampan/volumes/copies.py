@@ -138,7 +138,7 @@ class VolumeCopyStore:
         if self.is_tracked(name):
             self._remove_stale_trees(name, None)
 
-    def forget(self, name: str) -> None:
+    def untrack(self, name: str) -> None:
         """Delete all copies and records of a volume that no longer moves; retain the volume."""
         if self.is_tracked(name):
             remove_tree(self._get_directory(name))

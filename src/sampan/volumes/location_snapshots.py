@@ -53,7 +53,7 @@ class SnapshotObstacle(Struct, frozen=True):
     """The reason why a volume or bind mount gets no snapshot."""
 
     reason: str
-    is_lack_of_room: bool = False
+    is_disk_full: bool = False
 
 
 class LocationReplaced(OSError):
@@ -78,12 +78,12 @@ class LocationSnapshots:
 
     # --- inspecting -------------------------------------------------------------------------------
 
-    def find_obstacle(self, *, is_limited: bool) -> SnapshotObstacle | None:
+    def find_obstacle(self, *, apply_limits: bool) -> SnapshotObstacle | None:
         """Return why no snapshot can be taken; None if one can.
 
         Obstacles are remote storage, a directory that the host also uses, a nested mount, and less
-        free space than two copies need. With `is_limited`, the size limits for automatic snapshots
-        apply too. Raises OSError.
+        free space than two copies need. With `apply_limits`, the size limits for automatic
+        snapshots apply too. Raises OSError.
         """
         location = self._location
         volumes_root = self._store.mountpoint("").parent.resolve()
@@ -103,7 +103,7 @@ class LocationSnapshots:
                     return SnapshotObstacle("another file system is mounted in it")
                 if not can_reflink:
                     size_bytes += file_stat.st_blocks * 512
-                if is_limited and (
+                if apply_limits and (
                     size_bytes > MAX_AUTO_SNAPSHOT_BYTES or count > MAX_AUTO_SNAPSHOT_FILES
                 ):
                     size_limit = format_human_size(MAX_AUTO_SNAPSHOT_BYTES)
@@ -111,7 +111,7 @@ class LocationSnapshots:
                     return SnapshotObstacle(f"it has over {limits}")
         if shutil.disk_usage(volumes_root).free <= 2 * size_bytes:  # restoring needs space too
             return SnapshotObstacle(
-                "the disk doesn't have enough free space for it", is_lack_of_room=True
+                "the disk doesn't have enough free space for it", is_disk_full=True
             )
         return None
 
@@ -130,7 +130,7 @@ class LocationSnapshots:
         with self._open() as opened:
             current = _compute_signature(opened)
             return current is not None and current == _compute_signature(
-                self._locate(snapshot.folder, opened)
+                self._locate(snapshot.directory, opened)
             )
 
     def find_holder(self, *, writers_only: bool) -> str:
@@ -210,7 +210,7 @@ class LocationSnapshots:
     def _overwrite(self, snapshot: VolumeSnapshot) -> None:
         """Overwrite the location in place with the snapshot's content, and sync it to disk."""
         with self._open() as opened:
-            saved = self._locate(snapshot.folder, opened)
+            saved = self._locate(snapshot.directory, opened)
             if opened.is_dir():
                 _remove_differing(opened, saved, snapshot.taken_ns - _TIMESTAMP_GRANULARITY_NS)
             _copy(saved, opened, _ignore_progress)
@@ -223,7 +223,7 @@ class LocationSnapshots:
             return stat.S_ISDIR(file_stat.st_mode) or _COMPARISON_KEY(file_stat)
 
         with self._open() as opened:
-            saved = self._locate(snapshot.folder, opened)
+            saved = self._locate(snapshot.directory, opened)
             return _compute_signature(opened, stat_key) == _compute_signature(saved, stat_key)
 
     def _locate(self, directory: Path, opened: Path) -> Path:

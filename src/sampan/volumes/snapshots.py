@@ -53,7 +53,7 @@ _COMPARISON_KEY = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
 class VolumeSnapshot(Struct, frozen=True):
     name: str
     taken_ns: int
-    folder: Path
+    directory: Path
 
     @property
     def is_automatic(self) -> bool:
@@ -179,7 +179,7 @@ class VolumeSnapshots:
 
     def remove(self, name: str, scratch: Path) -> None:
         """Delete a snapshot via the unused path `scratch`; needs no disk space. Raises NotFound."""
-        directory = self.get(name).folder
+        directory = self.get(name).directory
         scratch.parent.mkdir(exist_ok=True, mode=0o700)
         directory.rename(scratch)
         fsync_dir(self._root)

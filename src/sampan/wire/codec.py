@@ -28,8 +28,8 @@ _SCALAR_TYPES = frozenset({str, int, bool, type(None)})
 class AllFields:
     """A value for OMITEMPTY or OMITNONE that contains every field not in `excluding`."""
 
-    def __init__(self, *, but: Container[str] = ()) -> None:
-        self._excluded = but
+    def __init__(self, *, excluding: Container[str] = ()) -> None:
+        self._excluded = excluding
 
     def __contains__(self, name: object) -> bool:
         return name not in self._excluded

@@ -63,7 +63,7 @@ class Filters(Struct, frozen=True):
         """Return whether the labels satisfy every `label` filter (`name` or `name=value`)."""
         return all(_has_label(selector, labels) for selector in self.get(key))
 
-    def match_no_labels(self, labels: Mapping[str, str]) -> bool:
+    def match_negated_labels(self, labels: Mapping[str, str]) -> bool:
         """Return whether the labels pass the `label!` filters: they fail only if all match."""
         excluded = self.get("label!")
         return not excluded or not all(_has_label(label, labels) for label in excluded)

@@ -69,7 +69,7 @@ class PrivilegeSettings(Wire, frozen=True, kw_only=True):
 class ServiceContainer(Wire, frozen=True, kw_only=True):
     """One task's container. `Command` replaces the entrypoint, `Args` the command."""
 
-    OMITEMPTY = AllFields(but={"Init", "StopGracePeriod"})
+    OMITEMPTY = AllFields(excluding={"Init", "StopGracePeriod"})
     OMITNONE = frozenset({"StopGracePeriod", "Init"})
     Image: str = ""
     Labels: dict[str, str] | None = None
@@ -202,7 +202,7 @@ class PlacementRules(Wire, frozen=True, kw_only=True):
 
 
 class TaskSpec(Wire, frozen=True, kw_only=True):
-    OMITEMPTY = AllFields(but={"ForceUpdate"})
+    OMITEMPTY = AllFields(excluding={"ForceUpdate"})
     ContainerSpec: ServiceContainer | None = None
     NetworkAttachmentSpec: AttachedContainer | None = None
     PluginSpec: dict[str, Any] | None = None

@@ -240,7 +240,7 @@ class TaskStatusView(Wire, frozen=True, kw_only=True):
 
 
 class SwarmNetworkSpec(Wire, frozen=True, kw_only=True):
-    OMITEMPTY = AllFields(but={"Name", "Labels"})
+    OMITEMPTY = AllFields(excluding={"Name", "Labels"})
     Name: str
     Labels: dict[str, str] = {}
     DriverConfiguration: DriverConfig | None = None

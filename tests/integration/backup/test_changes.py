@@ -87,7 +87,7 @@ def save(session, roots, *, before_reading, before_pause, in_pause, patterns=(),
     @contextmanager
     def pause(_group):
         before_pause()
-        yield WriterPause(has_writers=False, limit="", end_s=0)
+        yield WriterPause(has_writers=False, limit="", deadline_s=0)
         in_pause()
 
     paths = {tree.path for tree in trees}

@@ -47,7 +47,7 @@ async def test_a_freeze_is_invisible_and_lasts_until_the_last_holder_releases_it
         assert not await is_writing(world, db)
         assert (world.state(db).status, outer.pids) == ("running", {db: world.state(db).pid})
     await await_writing(world, db)
-    assert not outer.broken
+    assert not outer.failure
     assert not {"pause", "unpause", "health_status: unhealthy"} & set(world.story(db))
 
 
@@ -75,12 +75,12 @@ async def test_stop_waits_a_limited_time_for_a_freeze_and_kill_interrupts_it(wor
         stop = asyncio.create_task(world.stopper.stop(first))
         assert not await is_writing(world, first)
     await stop
-    assert not held.broken
+    assert not held.failure
     monkeypatch.setattr(claims, "STOP_THAW_TIMEOUT_S", 0.1)
     for end in (partial(world.stopper.stop, second), partial(world.stopper.kill, third)):
         async with hold(world) as held:
             await end()
-        assert held.broken.endswith("was stopped during the pause")
+        assert held.failure.endswith("was stopped during the pause")
     assert world.state(second).exit_code != 137
 
 

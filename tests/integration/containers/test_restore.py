@@ -26,7 +26,7 @@ async def test_exits_while_the_daemon_was_down_are_recorded(world):
     state = world.state(ended)
     assert (state.status, state.exit_code) == ("exited", 7)
     assert world.registry.find(removed) is None
-    assert not world.paths.home(removed).exists()
+    assert not world.paths.container_dir(removed).exists()
     assert not world.snapshots.exists(removed)
     await eventually(lambda: world.log(again).count("up") >= 2)
 
@@ -115,7 +115,7 @@ async def test_leftovers_without_a_record_are_cleaned(world):
     await world.workers.run(world.registry._documents.remove, identifier)
     world = await world.reborn()
     assert world.registry.find(identifier) is None
-    assert not world.paths.home(identifier).exists()
+    assert not world.paths.container_dir(identifier).exists()
     assert not world.paths.rootfs(identifier).exists()
     assert not world.snapshots.exists(identifier)
 
@@ -125,7 +125,7 @@ async def test_an_interrupted_removal_is_finished(world):
     await world.registry.update(identifier, record.mark_removing)
     world = await world.reborn()
     assert world.registry.find(identifier) is None
-    assert not world.paths.home(identifier).exists()
+    assert not world.paths.container_dir(identifier).exists()
 
 
 async def test_an_unrestorable_container_blocks_no_others_and_loses_nothing(world, monkeypatch):

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.anyio
 
 def nothing_left(world, identifier):
     paths = world.paths
-    places = [paths.home(identifier), paths.task_dir(identifier), paths.rootfs(identifier)]
+    places = [paths.container_dir(identifier), paths.task_dir(identifier), paths.rootfs(identifier)]
     return (
         not any(place.exists() for place in places)
         and not world.snapshots.exists(identifier)
@@ -136,7 +136,7 @@ async def test_a_refused_creation_leaves_nothing(world):
         with pytest.raises((InvalidArgument, NotFound)):
             await world.create("true", **host)
     assert world.registry.list() == []
-    assert list(world.paths.homes.iterdir()) == []
+    assert list(world.paths.containers_dir.iterdir()) == []
     assert [snapshot for snapshot in world.snapshots.walk() if not snapshot.committed] == []
     assert world.volume_store.list() == []
 

@@ -92,14 +92,14 @@ def test_mount_points_are_found_with_spaces_and_via_symlinks_but_not_in_siblings
     assert mounts.list_mounts_below(arena) == [str(target)]
     (arena / "link").symlink_to(target)
     (arena / "with blank too").mkdir()
-    assert find_mount(arena / "link").point == str(target)
-    assert find_mount(arena / "with blank too").point != str(target)
+    assert find_mount(arena / "link").mount_point == str(target)
+    assert find_mount(arena / "with blank too").mount_point != str(target)
 
 
 def test_the_propagation_of_the_uppermost_mount_above_a_path_is_known(arena):
     def describe(path):
         mount = find_mount(path / "deep/er")
-        return Path(mount.point), mount.shared, mount.slave
+        return Path(mount.mount_point), mount.shared, mount.slave
 
     shared = mount_tmpfs(arena / "shared", "shared")
     assert describe(shared) == (shared, True, False)

@@ -113,7 +113,11 @@ def test_watch_reports_what_others_do_and_not_what_its_owner_does(inside):
         stranger.join()
         change = watch.drain()
     watch.close()
-    assert (change.tables, change.structure, change.lost_notices) == ({"mine"}, {"mine"}, False)
+    assert (change.tables, change.restructured_tables, change.overflowed) == (
+        {"mine"},
+        {"mine"},
+        False,
+    )
 
 
 def test_watch_misses_nothing_of_a_large_change(inside):

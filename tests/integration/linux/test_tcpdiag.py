@@ -21,7 +21,7 @@ def test_a_connection_is_found_from_both_sides_and_closed(client):
     (near,) = tcpdiag.list_established(remote_port=80)
     (far,) = tcpdiag.list_established(local_port=80)
     assert near.local_port == far.remote_port == client.getsockname()[1]
-    assert (str(near.remote), near.repeats) == ("127.0.0.1", 0)
+    assert (str(near.remote), near.retransmissions) == ("127.0.0.1", 0)
     tcpdiag.abort(near)
     with pytest.raises(ConnectionError):
         client.recv(1)
@@ -33,4 +33,4 @@ def test_data_that_nobody_acknowledges_is_counted(client):
     with Netlink() as netlink:
         netlink.execute(rtmessages.set_up(netlink.get_link("lo").index, up=False))
     client.send(b"anybody there?")
-    eventually(lambda: tcpdiag.list_established(remote_port=80)[0].repeats >= 2)
+    eventually(lambda: tcpdiag.list_established(remote_port=80)[0].retransmissions >= 2)

@@ -292,10 +292,10 @@ class Arena(Place):
             await self.service.restore(box.id, [box.endpoint], box.ports, **options)
         await self.service.finish_restore()
 
-    async def restart(self, *boxes, sees_rules=False, **settings):
+    async def restart(self, *boxes, iptables_visible=False, **settings):
         await self.service.close()
         await self.start(**settings)
-        await self.restore(*boxes, sees_rules=sees_rules)
+        await self.restore(*boxes, iptables_visible=iptables_visible)
 
     async def create(self, name="n", *subnets, **spec):
         """Create a network, which has IPv6 if a subnet has."""

@@ -32,7 +32,7 @@ async def test_networks_and_ports_work_alongside_unreadable_tables(arena, outsid
     await arena.create()
     box = await arena.run_published()
     outside.reaches(box, outside.router, box.port)
-    await arena.restart(box, sees_rules=True)
+    await arena.restart(box, iptables_visible=True)
     outside.reaches(box, outside.router, box.port)
     assert run_tool("-S", "FORWARD")[1] == "-A FORWARD -j DOCKER-USER"
     nf.commit([nfchains.delete_table("ip", "foreign")])  # the arena looks round with libnftables
@@ -40,9 +40,9 @@ async def test_networks_and_ports_work_alongside_unreadable_tables(arena, outsid
 
 async def test_names_resolve_in_a_container_with_unreadable_tables(arena):
     web = await arena.run(await arena.create(), "web")
-    box = await arena.make_box(sees_rules=True)
+    box = await arena.make_box(iptables_visible=True)
     with box.enter():
         add_unreadable_set()
     await box.join("n")
-    await arena.restart(box, web, sees_rules=True)
+    await arena.restart(box, web, iptables_visible=True)
     assert await box.resolve("web") == {web.ipv4}

@@ -141,7 +141,7 @@ async def test_large_responses_use_tcp(arena, web):
 
 async def test_nodes_move_the_name_server_to_an_address_that_pods_reach(arena, web):
     """Start scripts of Kubernetes nodes in containers take Docker's rules apart."""
-    node = await arena.make_box(sees_rules=True)
+    node = await arena.make_box(iptables_visible=True)
     await node.join("net")
     with web.enter():
         assert "DOCKER" not in str(run_tool(name="iptables-nft-save"))
@@ -157,7 +157,7 @@ async def test_nodes_move_the_name_server_to_an_address_that_pods_reach(arena, w
         back = f"-A DOCKER_POSTROUTING -s {match} --sport {number} -j SNAT"
         assert f"{back} --to-source :53\n" in shown
     assert await node.resolve("web", server=node.gateway) == {web.ipv4}
-    await arena.restart(node, web, sees_rules=True)
+    await arena.restart(node, web, iptables_visible=True)
     assert await node.resolve("web", server=node.gateway) == {web.ipv4}
 
 

@@ -11,7 +11,7 @@ from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nftwin import NftTwin
 from sampan.network.bridge.device import describe_bridge_rules
-from sampan.network.controller import EndpointMissing
+from sampan.network.controller import EndpointNotConnected
 from sampan.network.model import OPTION_BRIDGE_NAME, OPTION_ICC, InvalidNetwork, NetworkInUse, Pool
 from sampan.network.ports.ruleset import LinkRule
 
@@ -49,7 +49,7 @@ async def test_static_address_is_refused_where_docker_refuses_it(arena, network)
             await box.join(where, ipv4="10.99.0.1")
     with pytest.raises(InvalidArgument, match="aliases are only supported for user-defined"):
         await box.join("bridge", aliases=("x",))
-    with pytest.raises(EndpointMissing, match="is not connected to network n"):
+    with pytest.raises(EndpointNotConnected, match="is not connected to network n"):
         await box.leave(network)
     assert (await box.join(chosen, ipv4="10.213.1.77")).ipv4 == "10.213.1.77"
 

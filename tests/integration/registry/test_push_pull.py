@@ -204,7 +204,7 @@ async def test_unpushed_layers_compress_the_same_every_time(registry, make_engin
         await engine.add(f"{name}:x", {"f": b"same" * 1000})
         await pushed(engine, name, "x")
         (diff_id,) = engine.images.resolve(f"{name}:x").spec.rootfs.diff_ids
-        (blob,) = engine.pusher.pushed.list_known(diff_id)
+        (blob,) = engine.pusher.pushed_blobs.list_known(diff_id)
         digests.add(blob.blob.digest)
     assert len(digests) == 1
 

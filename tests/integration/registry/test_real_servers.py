@@ -124,7 +124,8 @@ async def test_an_engine_pushes_and_another_pulls(front, connect):
     reference = parse_reference(f"{name}:1")
     assert await releases.fetch_tags(reference, ANONYMOUS) == ["1"]
     assert (
-        await releases.fetch_digest(reference, ANONYMOUS) == second.images.find_named(reference).top
+        await releases.fetch_digest(reference, ANONYMOUS)
+        == second.images.find_named(reference).root
     )
     if front.kind == "busy":
         statuses = {status for *_, status, _ in front.server.read_requests()}

@@ -105,7 +105,7 @@ class Bench:
             args=args,
             env=("PATH=/bin", "TERM=xterm"),
             rootfs=str(self._rootfs),
-            facts=self._facts,
+            host_limits=self._facts,
             cgroup_path=f"{self.group}/{name}",
             hostname="box",
             terminal=bool(options.get("terminal")),

@@ -32,7 +32,7 @@ class Cluster:
             client_port=find_free_port(),
             peer_listen=peer,
             peer_advertise=peer,
-            initial={other: f"http://{where}" for other, where in self.peers.items()},
+            initial_cluster={other: f"http://{where}" for other, where in self.peers.items()},
         )
         process = self.processes[name] = EtcdProcess(settings)
         work = process.run(force_new_cluster=force_new_cluster)

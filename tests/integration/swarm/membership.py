@@ -13,7 +13,7 @@ from sampan.swarm.etcd import process
 from sampan.swarm.leader import FunctionComponent
 from sampan.swarm.membership import roles
 from sampan.swarm.membership.addresses import HostInterface
-from sampan.swarm.membership.files import NodeFiles
+from sampan.swarm.membership.files import MembershipFiles
 from sampan.swarm.model import Config, generate_id
 from sampan.swarm.node import join as swarm_joining
 from sampan.swarm.node import manager as swarm_manager
@@ -46,10 +46,10 @@ class Lab:
             leader=lambda context: [],
             agent=lambda context: FunctionComponent("idle", asyncio.Event().wait),
             leave=lambda: asyncio.sleep(0),
-            external=self.etcd,
+            external_etcd=self.etcd,
         )
         loopback = [HostInterface("lo", ("127.0.0.1",), loopback=True)]
-        files = files or NodeFiles(home / "data", home / "run")
+        files = files or MembershipFiles(home / "data", home / "run")
         self.nodes[name] = SwarmNode(files, duties, Workers(), lambda: loopback)
         return self.nodes[name]
 
@@ -139,7 +139,7 @@ def config(name, data=""):
 
 def leads(node):
     state = node.get_manager_states().get(node.node_id)
-    return state is not None and state.leads
+    return state is not None and state.is_leader
 
 
 async def set_role(at, node_id, role):

@@ -80,7 +80,9 @@ async def test_only_authorized_nodes_can_join(nodes):
     # a worker's certificate opens no door of the store
     peer_port = first._member.manager.process.settings.peer_advertise
     with pytest.raises((NodeUnreachable, SampanError)):
-        await client.call(peer_port, PeerMethod("/members", NoneType, bytes, verb="GET"), None)
+        await client.call(
+            peer_port, PeerMethod("/members", NoneType, bytes, http_method="GET"), None
+        )
     await first.get_store().apply(Remove(node_of(first, worker.node_id)))
     with pytest.raises(Unauthenticated):
         await client.call(at, MEMBERSHIP, None)

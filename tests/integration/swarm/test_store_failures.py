@@ -17,7 +17,7 @@ from integration.swarm.membership import config
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
 from sampan.swarm import model
-from sampan.swarm.etcd.backups import Backups, restore
+from sampan.swarm.etcd.backups import EtcdBackups, restore
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Update
 from simulation.virtual import until
 
@@ -80,7 +80,7 @@ async def test_a_backup_can_be_restored(members, tmp_path):
     item = config("one")
     async with members.store("a") as store:
         await store.apply(Create(item))
-        backups = Backups(members.clients["a"], tmp_path / "backups", Workers())
+        backups = EtcdBackups(members.clients["a"], tmp_path / "backups", Workers())
         path = await backups.take_snapshot()
         assert path.stat().st_mode & 0o777 == 0o600
         await store.apply(Update(with_text(read(store, item), "after the backup")))
@@ -89,7 +89,7 @@ async def test_a_backup_can_be_restored(members, tmp_path):
     members.folder = tmp_path / "restored"
     members.folder.mkdir()
     settings = members.processes["a"].settings
-    settings = replace(settings, data_dir=members.folder / "a", initial={})
+    settings = replace(settings, data_dir=members.folder / "a", initial_cluster={})
     assert await restore(tmp_path / "backups", settings) == path
     members.start("a")
     async with members.store("a") as store:

@@ -151,7 +151,7 @@ async def test_a_shared_etcd_is_not_compacted_while_it_has_free_space(client):
 
 async def test_a_denied_defragmentation_reports_who_must_run_it(endpoint):
     ask_for_passwords(endpoint, "/own/")
-    async with connect(endpoint, login=EtcdCredentials("sampan", lambda: "ahoy")) as client:
+    async with connect(endpoint, credentials=EtcdCredentials("sampan", lambda: "ahoy")) as client:
         keeper = EtcdMaintenance([client], "/own/", Clock())
         await put(client, "/own/x")
         assert not await keeper.maintain()

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from sampan.backup_worker.restore_test.start_groups import CopyFailure, find_inconclusive
-from sampan.backup_worker.restore_test.starting import NoMemoryForCopies, check_memory
+from sampan.backup_worker.restore_test.starting import InsufficientMemory, check_memory
 from sampan.backup_worker.server import list_swarm_omissions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.wire.containers import CreateRequest, HealthConfig
@@ -54,7 +54,7 @@ def test_needing_external_access_does_not_exempt_a_database():
         define("db", labels={BACKUP_DUMP: "postgres"}),
     ]
     failures = dict.fromkeys(["pings", "asks", "local"], ENDED)
-    failures["db"] = CopyFailure("ended", ["Network is unreachable"], has_knocked=True)
+    failures["db"] = CopyFailure("ended", ["Network is unreachable"], has_unroutable_traffic=True)
     assert list_excused(containers, failures) == ["asks", "pings"]
 
 
@@ -62,7 +62,7 @@ def test_needing_external_access_does_not_exempt_a_database():
 def test_copies_need_as_much_memory_as_their_originals(key):
     client = Mock()
     client.find.return_value = {"memory_stats": {"stats": {key: 1 << 50}}}
-    with pytest.raises(NoMemoryForCopies, match="of memory, and the machine can spare"):
+    with pytest.raises(InsufficientMemory, match="of memory, and the machine can spare"):
         check_memory(client, [define("large")])
 
 

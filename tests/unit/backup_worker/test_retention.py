@@ -4,7 +4,7 @@ from datetime import date, timedelta
 
 import pytest
 
-from sampan.backup_worker.restic import ResticFailed, ResticSnapshot
+from sampan.backup_worker.restic import ResticError, ResticSnapshot
 from sampan.backup_worker.retention import list_expired, select_backups
 from sampan.backup_worker.settings import merge_settings
 from sampan.engine.backups.model import BackupSettings
@@ -61,8 +61,8 @@ def test_a_path_moves_between_the_include_and_exclude_lists():
 
 
 def test_a_refused_removal_suggests_keeping_all_backups():
-    assert "--keep all" in ResticFailed("forget", "server response: 403 Forbidden (403)").message
-    assert "--keep all" not in ResticFailed("forget", "snapshot 403f21ab is damaged").message
+    assert "--keep all" in ResticError("forget", "server response: 403 Forbidden (403)").message
+    assert "--keep all" not in ResticError("forget", "snapshot 403f21ab is damaged").message
 
 
 def test_rewritten_snapshots_are_retained_while_a_backup_is_missing_a_part():

@@ -18,7 +18,7 @@ from sampan.builder.files.modes import parse_mode
 from sampan.builder.files.placement import (
     CopyFailed,
     CopyRules,
-    ManySources,
+    DestinationNotDirectory,
     copy_selected,
     materialize,
 )
@@ -162,8 +162,8 @@ def test_hard_links_are_preserved(root, tmp_path, copy):
     [
         (["nosuch"], "/x", SourceMissing),
         (["../x"], "/x", SourceMissing),
-        (["a.txt", "b.txt"], "/x", ManySources),
-        (["a.txt", "dir"], "/x", ManySources),
+        (["a.txt", "b.txt"], "/x", DestinationNotDirectory),
+        (["a.txt", "dir"], "/x", DestinationNotDirectory),
         (["dir"], "/file", CopyFailed),
         (["a.txt"], "/file/", CopyFailed),
         (["a.txt"], "/file/x", CopyFailed),

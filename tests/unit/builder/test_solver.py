@@ -12,7 +12,7 @@ from sampan.builder.graph import Vertex
 from sampan.builder.solver import Solver
 from sampan.errors import NotFound
 
-NEVER = progress.Reason(progress.Changed.NEVER_CACHED)
+NEVER = progress.MissReason(progress.ChangedInput.NEVER_CACHED)
 
 
 class Made(Struct, frozen=True):
@@ -52,8 +52,8 @@ class FakeCache:
 
     async def record(self, made):
         for step_record in made:
-            if step_record.key.apart:
-                self.known[step_record.key.apart] = f"layer of {step_record.result.identity}"
+            if step_record.key.layer_key:
+                self.known[step_record.key.layer_key] = f"layer of {step_record.result.identity}"
             self.known[step_record.key.digest] = step_record.result
 
 
@@ -113,7 +113,7 @@ async def test_one_stage_can_be_rebuilt():
     await build(cache, vertex)
     await Solver(cache, use_cache=True).solve(vertex, events, use_cache=False)
     assert vertex.op.runs == 2
-    assert progress.CacheMissed((progress.Reason(progress.Changed.NO_CACHE),)) in events
+    assert progress.CacheMissed((progress.MissReason(progress.ChangedInput.NO_CACHE),)) in events
 
 
 async def test_concurrent_solvers_of_one_vertex_share_the_work():
@@ -160,7 +160,7 @@ class LinkedOp(FakeOp):
     gone: bool = False
 
     async def key(self, inputs):
-        return replace(await super().key(inputs), apart="apart")
+        return replace(await super().key(inputs), layer_key="apart")
 
     async def apply_layer(self, inputs, layer):
         if self.gone:

@@ -10,7 +10,7 @@ from sampan.cli.main import load_command
 
 HEAVY = (
     "re", "json", "typing", "enum", "dataclasses", "socket", "asyncio", "msgspec", "argparse",
-    "collections", "http", "sampan.cli.hints",
+    "collections", "http", "sampan.cli.type_hints",
 )  # fmt: skip
 
 

@@ -7,7 +7,7 @@ import pytest
 import trustme
 
 from sampan.client.api import Client
-from sampan.client.errors import BadHost, ConnectFailed, NotReachable, UpgradeRefused
+from sampan.client.errors import BadHost, ConnectFailed, DaemonUnreachable, UpgradeRefused
 from sampan.client.exchange import Response, quote
 from sampan.client.transport import EngineAddress, TlsFiles, dial
 
@@ -34,7 +34,7 @@ def test_unusable_hosts_are_refused(text):
 
 
 def test_a_missing_listener_is_reported(tmp_path):
-    with pytest.raises(NotReachable, match=f"unix://{tmp_path}/no.sock"):
+    with pytest.raises(DaemonUnreachable, match=f"unix://{tmp_path}/no.sock"):
         dial(EngineAddress(f"unix://{tmp_path}/no.sock"))
 
 

@@ -6,7 +6,7 @@ import pytest
 import trustme
 
 from sampan.daemon import tls
-from sampan.daemon.tls import ApiExposed, UnusableTls, check_exposure, make_server_context
+from sampan.daemon.tls import ApiExposed, InvalidTlsConfig, check_exposure, make_server_context
 from sampan.errors import InvalidArgument
 
 
@@ -74,13 +74,17 @@ def test_certificates_are_looked_for_where_docker_keeps_them(configured, files, 
 
 def test_missing_and_corrupt_files_are_reported(configured, files):
     given = (f"--tlscert={files}/cert.pem", f"--tlskey={files}/nokey.pem")
-    with pytest.raises(UnusableTls, match=r"could not load X509 key pair .*open .*nokey.pem: no "):
+    with pytest.raises(
+        InvalidTlsConfig, match=r"could not load X509 key pair .*open .*nokey.pem: no "
+    ):
         make_server_context(configured({}, "--tls", *given))
     given = (f"--tlscert={files}/cert.pem", f"--tlskey={files}/key.pem")
-    with pytest.raises(UnusableTls, match='could not read CA certificate "/none": open /none: no'):
+    with pytest.raises(
+        InvalidTlsConfig, match='could not read CA certificate "/none": open /none: no'
+    ):
         make_server_context(configured({}, "--tlsverify", "--tlscacert=/none", *given))
     (files / "key.pem").write_text("garbage")
-    with pytest.raises(UnusableTls, match="could not load X509 key pair"):
+    with pytest.raises(InvalidTlsConfig, match="could not load X509 key pair"):
         make_server_context(configured({}, "--tls", *given))
 
 
@@ -101,6 +105,6 @@ def test_a_reload_can_add_client_certificates_but_not_drop_them(
     certificates = tls.Certificates(make_server_context(unverified))
     certificates.reload(unverified)
     certificates.reload(configured({"tlsverify": True}))
-    with pytest.raises(UnusableTls, match="needs a restart"):
+    with pytest.raises(InvalidTlsConfig, match="needs a restart"):
         certificates.reload(unverified)
     assert certificates.get_context().verify_mode == ssl.CERT_REQUIRED

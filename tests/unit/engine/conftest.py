@@ -34,7 +34,7 @@ def shared(registry, paths, database):
     """What every verb of containers is made with."""
     own = {"live": LiveContainers(), "background": BackgroundTasks(), "events": EventLog()}
     store = VolumeStore(
-        documents=Documents(database, "volume"), root=paths.homes.parent / "volumes"
+        documents=Documents(database, "volume"), root=paths.containers_dir.parent / "volumes"
     )
     own["claims"] = make_claims(registry, own["live"], Workers(), store)
     return {"registry": registry, "paths": paths, "workers": Workers(), **own}

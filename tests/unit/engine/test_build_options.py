@@ -112,7 +112,7 @@ def test_every_frontend_attribute_has_an_effect(name):
 
 @pytest.mark.parametrize("name", ["vcs:source", "frontend.caps", "cmdline", "input-metadata:x"])
 def test_informational_attributes_cause_no_warning(name):
-    assert parse_options("dockerfile.v0", {name: "x"}).unknown == ()
+    assert parse_options("dockerfile.v0", {name: "x"}).unknown_attributes == ()
 
 
 def test_resource_limits_are_applied_to_steps():
@@ -164,7 +164,7 @@ def test_archive_and_local_exporters_refuse_unsupported_attributes(kind, name, v
 def test_layer_compression_options():
     attributes = {"compression": "zstd", "compression-level": "5", "force-compression": ""}
     form = parse_exporter_format(Exporter("image", attributes))
-    assert form == LayerFormat(Compression.ZSTD, 5, forces=True, is_oci=True)
+    assert form == LayerFormat(Compression.ZSTD, 5, force_compression=True, is_oci=True)
     assert parse_exporter_format(Exporter("docker")) == LayerFormat()
     docker = Exporter("oci", {"oci-mediatypes": "false", "compression": "uncompressed"})
     assert parse_exporter_format(docker) == LayerFormat(Compression.PLAIN, is_oci=False)

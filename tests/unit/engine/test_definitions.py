@@ -15,7 +15,7 @@ async def test_existing_credentials_and_settings_are_retained(tmp_path):
     file.write_text(json.dumps({"psFormat": "{{.ID}}", "auths": {"a.test": new}}))
     unused = dict.fromkeys(("volumes", "networks", "jobs", "create_job", "updates"))
     containers = SimpleNamespace(workers=Workers())
-    service = DefinitionService(containers=containers, logins=file, **unused)
+    service = DefinitionService(containers=containers, docker_config_path=file, **unused)
     await service.create(EngineDefinitions(Logins={"a.test": old, "b.test": old}))
     merged = {"psFormat": "{{.ID}}", "auths": {"a.test": new, "b.test": old}}
     assert json.loads(file.read_text()) == merged

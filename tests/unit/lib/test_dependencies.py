@@ -66,7 +66,9 @@ def test_required_dependencies_are_packaged_for_every_distribution():
 def test_the_setup_script_installs_the_basic_dependencies():
     script = (ROOT / "scripts/setup").read_text()
     listed = re.search(r"^packages=\(([^)]*)\)$", script, re.MULTILINE)[1].split()
-    assert set(listed) == set(list_packages([need for need in DEPENDENCIES if need.basic], "apt"))
+    assert set(listed) == set(
+        list_packages([need for need in DEPENDENCIES if need.installed_by_setup], "apt")
+    )
 
 
 def test_documents_name_every_package():

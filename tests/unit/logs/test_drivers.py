@@ -135,10 +135,13 @@ def test_rotation(driver, options, size, files, compress):
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
-        ({}, Buffering(100 << 20, drops=False)),
-        ({"mode": "blocking"}, Buffering(100 << 20, drops=False)),
-        ({"mode": "non-blocking"}, Buffering(100 << 20, drops=True)),
-        ({"mode": "non-blocking", "max-buffer-size": "64k"}, Buffering(1 << 16, drops=True)),
+        ({}, Buffering(100 << 20, is_non_blocking=False)),
+        ({"mode": "blocking"}, Buffering(100 << 20, is_non_blocking=False)),
+        ({"mode": "non-blocking"}, Buffering(100 << 20, is_non_blocking=True)),
+        (
+            {"mode": "non-blocking", "max-buffer-size": "64k"},
+            Buffering(1 << 16, is_non_blocking=True),
+        ),
     ],
 )
 def test_buffering(options, expected):

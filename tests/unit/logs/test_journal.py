@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from integration.harness import eventually
-from sampan.logs.journal import JournalFailed, JournalReader, NoJournal, parse_entry
+from sampan.logs.journal import JournalctlNotInstalled, JournalReader, JournalReadError, parse_entry
 from sampan.logs.journald import JournaldDestination
 from sampan.logs.queue import QueuedLine
 from support.programs import program
@@ -81,9 +81,9 @@ def test_journalctl_is_queried_only_for_the_requested_entries(stub, tmp_path):
 
 
 def test_journalctl_errors_are_reported(stub):
-    with pytest.raises(JournalFailed, match="no such journal"):
+    with pytest.raises(JournalReadError, match="no such journal"):
         asyncio.run(read(stub("sys.exit('no such journal')")))
-    with pytest.raises(NoJournal, match="does not support reading"):
+    with pytest.raises(JournalctlNotInstalled, match="does not support reading"):
         JournalReader(["/nonexistent/journalctl"]).check_installed()
 
 

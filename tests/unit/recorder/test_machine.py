@@ -89,7 +89,7 @@ async def watching_second_disk(shared, monkeypatch, folder, calm):
 
     def find_mount(path):
         point = str(path).removesuffix("/photos")
-        return SimpleNamespace(point=point, device=point, fstype="ext4")
+        return SimpleNamespace(mount_point=point, device=point, fstype="ext4")
 
     monkeypatch.setattr(disks, "find_mount", find_mount)
     monkeypatch.setattr(disks.DiskSpace, "is_low", lambda *_: False)

@@ -23,7 +23,7 @@ class Site:
     def __init__(self, monkeypatch, statuses, check=""):
         self.statuses = statuses
         self.now_s = 0.0
-        self.route = CheckedRoute("a.test", 80, check=check)
+        self.route = CheckedRoute("a.test", 80, check_path=check)
         state = SimpleNamespace(pid=1, paused=False, health=None)
         self.members = [
             SimpleNamespace(id=name, name=name, state=state, kind=None, succession=None)
@@ -31,7 +31,7 @@ class Site:
         ]
         self.turns = itertools.cycle(statuses)
         self.judge = checker.SiteChecker(
-            settings=SETTINGS, workers=None, was_healthy=False, fails_visitors=False
+            settings=SETTINGS, workers=None, was_healthy=False, has_visitor_errors=False
         )
         monkeypatch.setattr(checker, "time", SimpleNamespace(monotonic=lambda: self.now_s))
         monkeypatch.setattr(checker, "probe_proxy", self.ask_proxy)
@@ -88,14 +88,14 @@ async def test_the_certificate_of_a_site_that_does_not_run_is_read_again(monkeyp
     site = Site(monkeypatch, {"web-1": 200})
     site.judge.proxy_response = SiteProbeResult(200, certificate=b"since renewed")
     monkeypatch.setattr(checker.verdicts, "evaluate_containers", lambda _: STOPPED)
-    site.now_s += SETTINGS.calm_s
+    site.now_s += SETTINGS.cooldown_s
     assert await site.look(NOBODY) is STOPPED
     assert site.judge.proxy_response.certificate != b"since renewed"
 
 
 async def test_over_budget_caddy_is_probed_only_after_a_failure_or_five_minutes(monkeypatch):
     site = Site(monkeypatch, {"web-1": 200})
-    site.judge.handshakes.left = 0
+    site.judge.handshakes.remaining = 0
     handshakes_s = []
 
     async def ask_proxy(*_):

@@ -63,6 +63,6 @@ async def test_a_probe_that_an_update_interrupts_is_no_outage(shared):
         return make_failure("no answer")
 
     site = sites._sites[SUBJECT]
-    site.judge = SimpleNamespace(poll=look)
+    site.checker = SimpleNamespace(poll=look)
     await sites._check_site(site)
     assert site.outage is None

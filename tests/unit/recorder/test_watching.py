@@ -26,7 +26,7 @@ async def test_a_finding_is_one_alert_and_is_resolved_also_after_a_restart(share
         recorder.events.watches.append(ProblemWatch("releases", find, "was completed"))
         await recorder.alerts.add(AlertReceiver("http://127.0.0.1:1/"))
         await recorder.refresh()
-        findings[0] = ProblemFinding(MIXED.subject, MIXED.what, "worker is old")
+        findings[0] = ProblemFinding(MIXED.subject, MIXED.summary, "worker is old")
         await recorder.refresh()
         assert recorder.problems.open[MIXED.subject].fault.Detail == ": worker is old"
 

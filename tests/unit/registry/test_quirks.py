@@ -247,7 +247,7 @@ def resolve(start_double, make_registries):
             platform=Platform(os="linux", architecture="arm64"),
             find_stored=find,
         )
-        assert (resolved.top.data, resolved.manifest_blob.data) == (TOP.data, IMAGE.data)
+        assert (resolved.root.data, resolved.manifest_blob.data) == (TOP.data, IMAGE.data)
         return [method for method, *_ in server.requests[1:]]
 
     return run

@@ -69,8 +69,8 @@ def resolve(handler, name="a/b:tag", *, settings=None, use=None):
 @pytest.mark.parametrize("kind", [mediatypes.DOCKER_MANIFEST, "text/plain", "application/json"])
 def test_a_tag_is_resolved_to_exact_bytes_whatever_their_content_type(kind):
     resolved = resolve(serve({"tag": MANIFEST}, content_type=kind))
-    assert (resolved.top.data, resolved.top.descriptor.digest) == (MANIFEST, DIGEST)
-    assert resolved.top.descriptor.mediaType == mediatypes.DOCKER_MANIFEST
+    assert (resolved.root.data, resolved.root.descriptor.digest) == (MANIFEST, DIGEST)
+    assert resolved.root.descriptor.mediaType == mediatypes.DOCKER_MANIFEST
     assert resolved.manifest.config.digest == sha256_of(CONFIG)
 
 
@@ -165,7 +165,7 @@ async def test_a_mirror_is_skipped_on_any_failure(make_registries, start_double,
     reference = parse_reference(f"{second.host}/a/b:tag")
     resolved = await resolver.resolve(reference, credentials=Credentials("me", "secret"))
     assert not resolved.repository.endpoint.mirror
-    assert resolved.top.data == MANIFEST
+    assert resolved.root.data == MANIFEST
     assert await resolver.list_tags(reference, credentials=ANONYMOUS) == ["tag"]
     assert first.requests
     assert all(given is None for *_, given in first.requests)

@@ -1,9 +1,9 @@
 from sampan.lib import dependencies
-from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
+from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_dependencies
 
 
 def finding(status, need=None):
-    return Finding(name="x", status=status, found="", why="", need=need)
+    return Finding(name="x", status=status, found="", why="", dependency=need)
 
 
 def test_an_engine_runs_if_no_requirement_is_missing():
@@ -13,5 +13,8 @@ def test_an_engine_runs_if_no_requirement_is_missing():
 
 def test_dependencies_are_selected_by_the_requested_statuses():
     findings = [finding("missing", dependencies.RUNTIME), finding("optional", dependencies.GIT)]
-    assert list_needs([*findings, finding("missing")], "missing") == [dependencies.RUNTIME]
-    assert list_needs(findings, "missing", "optional") == [dependencies.RUNTIME, dependencies.GIT]
+    assert list_dependencies([*findings, finding("missing")], "missing") == [dependencies.RUNTIME]
+    assert list_dependencies(findings, "missing", "optional") == [
+        dependencies.RUNTIME,
+        dependencies.GIT,
+    ]

@@ -30,7 +30,7 @@ def test_a_program_is_reported_with_its_version(folder, program, said, status, e
     write_script(folder / program, f"echo '{said}'")
     finding = findings()[program.replace("runc", "crun")]
     assert (finding.status, finding.found) == (status, expected)
-    assert status != "ok" or finding.need is None
+    assert status != "ok" or finding.dependency is None
 
 
 def test_a_missing_program_gets_an_install_hint(folder):
@@ -38,7 +38,7 @@ def test_a_missing_program_gets_an_install_hint(folder):
     assert results["crun"].status is FindingStatus.MISSING
     assert results["crun"].remedy == "apt-get install -y --no-install-recommends crun"
     assert results["etcd"].status is FindingStatus.OPTIONAL
-    assert results["etcd"].need is dependencies.ETCD
+    assert results["etcd"].dependency is dependencies.ETCD
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ def active():
 
 @pytest.fixture
 def collector(store, active):
-    return GarbageCollector(**store.stores, active=lambda: active)
+    return GarbageCollector(**store.stores, list_active=lambda: active)
 
 
 @pytest.fixture

@@ -152,7 +152,7 @@ def test_an_invalid_config_is_refused(store):
 def test_an_image_may_be_removed_while_it_is_pushed(store, add):
     image = add("x")
     store.images.remove(image.id)
-    store.images.set_top(image.id, DIGEST, "docker.io/library/app")
+    store.images.set_root_manifest(image.id, DIGEST, "docker.io/library/app")
     store.images.record_digest("docker.io/library/app", DIGEST, image.id)
     assert store.images.find(named(f"app@{DIGEST}")) is None
 

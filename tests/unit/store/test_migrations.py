@@ -25,7 +25,7 @@ def test_images_of_version_1_keep_their_names_and_digests(tmp_path):
     database = Database(tmp_path / "db")
     images = ImageStore(database, content)
     assert images.resolve_named("app:1").image.id == images.resolve(f"app@{pulled}").id == image
-    assert images.resolve_named("app:1").top is None  # the next push writes its manifest
+    assert images.resolve_named("app:1").root_digest is None  # the next push writes its manifest
     images.publish(pulled, {pulled: image}, tags=[parse_reference("app:1")])
-    assert images.resolve_named("app:1").top == pulled
+    assert images.resolve_named("app:1").root_digest == pulled
     database.close()

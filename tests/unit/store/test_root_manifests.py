@@ -58,7 +58,7 @@ def publish(store):
 
 @pytest.fixture
 def collect(store):
-    return GarbageCollector(**store.stores, active=lambda: ()).collect
+    return GarbageCollector(**store.stores, list_active=lambda: ()).collect
 
 
 def test_a_name_resolves_to_the_host_platform_or_the_requested_platform(store, add, publish):
@@ -69,7 +69,7 @@ def test_a_name_resolves_to_the_host_platform_or_the_requested_platform(store, a
     assert images.resolve("app:1").id == own.id
     assert images.resolve("app:1", OTHER).id == foreign.id
     assert images.resolve(own.id, OTHER).id == foreign.id
-    assert images.resolve_named("app:1").top == top.digest
+    assert images.resolve_named("app:1").root_digest == top.digest
     assert images.root_manifests.list_secondary_images() == {foreign.id}
     with pytest.raises(NotFound, match="does not match"):
         images.resolve("app:1", parse_platform("linux/riscv64"))
@@ -128,10 +128,10 @@ def test_an_index_is_kept_by_whatever_name_it_gets(store, add, publish, collect)
     own = add(HOST)
     top = publish(own, add(OTHER))
     named_image = store.images.resolve_named("app:1")
-    store.images.tag(parse_reference("copy"), named_image.image.id, top=named_image.top)
+    store.images.tag(parse_reference("copy"), named_image.image.id, root_digest=named_image.root)
     store.images.untag(APP)
     collect()
-    assert store.images.resolve_named("copy").top == top.digest
+    assert store.images.resolve_named("copy").root_digest == top.digest
     assert len(store.images.root_manifests.list_members(top.digest)) == 2
     assert len(store.images.root_manifests.list_secondary_images()) == 1
     store.images.remove(own.id)
@@ -171,7 +171,7 @@ def test_a_whole_index_round_trips_through_an_archive(archive, elsewhere):
     (loaded,) = load(data)
     assert loaded.references == (APP,)
     named_image = images.resolve_named("app:1")
-    assert named_image.top == digest
+    assert named_image.root == digest
     assert named_image.image.spec.architecture == HOST.architecture
     assert images.resolve("app:1", OTHER).spec.architecture == "s390x"
     assert len(find_statements(images.root_manifests, named_image)) == 1
@@ -184,6 +184,6 @@ def test_one_platform_can_be_loaded(archive, elsewhere):
         load(data, parse_platform("linux/riscv64"))
     load(data, OTHER)
     named_image = images.resolve_named("app:1")
-    assert (named_image.top, named_image.image.spec.architecture) == (digest, "s390x")
+    assert (named_image.root, named_image.image.spec.architecture) == (digest, "s390x")
     load(data)
     assert images.resolve("app:1").spec.architecture == HOST.architecture

@@ -12,7 +12,7 @@ from sampan.swarm.store.interface import NoQuorum, OutOfDate
 
 
 def test_messages_keep_their_released_tags():
-    tags = {message.__struct_config__.tag for message in get_args(messages.Down)}
+    tags = {message.__struct_config__.tag for message in get_args(messages.ManagerMessage)}
     assert tags == {
         *("alive", "assigned", "barrier", "goodbye", "logsunwanted", "logswanted"),
         *("managers", "myself", "welcome"),

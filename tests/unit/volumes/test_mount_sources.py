@@ -68,7 +68,7 @@ def test_a_write_to_a_mapped_file_between_the_passes_is_saved(folder, take):
     with (folder / "file").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[0] = ord("a")
         saved = take(lambda: mapped.write(b"new"))
-    assert (saved.folder / "_data/file").read_text() == "new"
+    assert (saved.directory / "_data/file").read_text() == "new"
 
 
 def test_a_failed_revert_leaves_the_mount_source_unchanged(folder, snapshots, take, monkeypatch):
@@ -106,8 +106,8 @@ def test_a_revert_after_a_crash_keeps_the_original_content_and_later_writes(
     kept = snapshots.restore_snapshot(saved, KEPT)
     assert [path.name for path in folder.iterdir()] == ["file"]
     assert (folder / "file").read_text() == "old"
-    assert (kept.folder / "_data/file").read_text() == "migrated"
-    assert list(kept.folder.parent.glob("replaced-*/_data/later"))
+    assert (kept.directory / "_data/file").read_text() == "migrated"
+    assert list(kept.directory.parent.glob("replaced-*/_data/later"))
 
 
 @pytest.mark.parametrize("swapped", ["the place", "its parent"])
@@ -161,16 +161,16 @@ def test_a_process_with_an_open_or_mapped_file_is_found(folder, snapshots, holdi
 
 
 def test_limits_apply_unless_a_snapshot_is_requested_explicitly(snapshots, monkeypatch):
-    assert snapshots.find_obstacle(is_limited=True) is None
+    assert snapshots.find_obstacle(apply_limits=True) is None
     monkeypatch.setattr(location_snapshots, "MAX_AUTO_SNAPSHOT_FILES", 0)
-    assert "it has over 1GB or 0 files" in snapshots.find_obstacle(is_limited=True).reason
-    assert snapshots.find_obstacle(is_limited=False) is None
+    assert "it has over 1GB or 0 files" in snapshots.find_obstacle(apply_limits=True).reason
+    assert snapshots.find_obstacle(apply_limits=False) is None
 
 
 def test_host_system_paths_get_no_snapshot(store, folder):
     for path in ("/", "/etc", str(folder.parent)):
         snapshots = LocationSnapshots(store, resolve_location(store, "", path))
-        assert snapshots.find_obstacle(is_limited=False).reason == "the host also writes to it"
+        assert snapshots.find_obstacle(apply_limits=False).reason == "the host also writes to it"
     assert not any(resolve_location(store, "", path).has_files for path in ("/dev/null", "/run"))
 
 
@@ -190,7 +190,7 @@ def test_only_the_engines_snapshots_expire_and_none_that_is_needed(store, snapsh
     for name in ("before-update-of-mine", KEPT, *names):
         snapshots.stored.add(name, store.create_draft())
     for name in ("before-update-of-mine", KEPT):
-        os.utime(snapshots.stored.get(name).folder, (0, 0))
+        os.utime(snapshots.stored.get(name).directory, (0, 0))
     expire_snapshots(store, exempt={names[0]})
     left = [snapshot.name for snapshot in snapshots.stored.list_all()]
     assert left == ["before-update-of-mine", names[0], *names[-KEPT_COUNT:]]

@@ -24,10 +24,10 @@ def test_labels_must_all_match():
 
 def test_negated_labels_exclude_only_if_all_of_them_match():
     filters = parse('{"label!":["a","b=1"]}')
-    assert not filters.match_no_labels({"a": "", "b": "1"})
-    assert filters.match_no_labels({"a": ""})
-    assert filters.match_no_labels({"b": "1"})
-    assert parse(None).match_no_labels({"a": ""})
+    assert not filters.match_negated_labels({"a": "", "b": "1"})
+    assert filters.match_negated_labels({"a": ""})
+    assert filters.match_negated_labels({"b": "1"})
+    assert parse(None).match_negated_labels({"a": ""})
 
 
 def test_unknown_keys_are_refused_by_name():

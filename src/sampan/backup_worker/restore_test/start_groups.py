@@ -35,8 +35,8 @@ class CopyFailure(Struct, frozen=True):
     """
 
     reason: str
-    lines: list[str] = []
-    has_knocked: bool = False
+    log_lines: list[str] = []
+    has_unroutable_traffic: bool = False
 
 
 def derive_service_key(container: ContainerDefinition) -> str:
@@ -153,10 +153,10 @@ def explain_inconclusive(
     if read_labels(container.Request.Labels).get(BACKUP_DUMP):
         return ""
     for other in absent:
-        if may_depend_on(container, other, failure.lines):
+        if may_depend_on(container, other, failure.log_lines):
             return f"it needs {other.Name}, which isn't tested"
-    has_egress_error = any(map(_NO_EGRESS_PATTERN.search, failure.lines[-3:]))
-    if has_egress_error or failure.has_knocked or _has_external_health_check(container):
+    has_egress_error = any(map(_NO_EGRESS_PATTERN.search, failure.log_lines[-3:]))
+    if has_egress_error or failure.has_unroutable_traffic or _has_external_health_check(container):
         return "it needs external network access, which test copies don't have"
     return ""
 

@@ -43,7 +43,7 @@ _NOTHING_TO_CHECK = "runs, but has no health check, dump, open published port or
 _MEMORY_RESERVE_BYTES = 150 << 20  # or 5% of the total memory if that is more
 
 
-class NoMemoryForCopies(Unavailable):
+class InsufficientMemory(Unavailable):
     """The copies would take the memory that the originals need."""
 
 
@@ -55,7 +55,7 @@ def _measure_spare_memory() -> int:
 
 
 def check_memory(client: Client, containers: Sequence[ContainerDefinition]) -> None:
-    """Raise NoMemoryForCopies if less memory is available than the running originals use.
+    """Raise InsufficientMemory if less memory is available than the running originals use.
 
     Counts their anonymous and shared memory, and keeps a reserve for the host.
     """
@@ -69,7 +69,7 @@ def check_memory(client: Client, containers: Sequence[ContainerDefinition]) -> N
         )
     spare_bytes = max(_measure_spare_memory(), 0)
     if needed_bytes > spare_bytes:
-        raise NoMemoryForCopies(
+        raise InsufficientMemory(
             f"the copies need {format_human_size(needed_bytes)} of memory, and the machine "
             f"can spare {format_human_size(spare_bytes)}"
         )
@@ -81,27 +81,27 @@ class _CopyRun(Struct, kw_only=True):
     It has `evidence` once it has started. `is_ready` means that this evidence is final.
     """
 
-    old: ContainerDefinition
+    original: ContainerDefinition
     requirements: ReadinessRequirements
-    saved_bytes: int
-    most_starts: int
+    saved_dump_bytes: int
+    max_starts: int
     starts: int = 0
-    since_s: float = 0.0  # the time of its last start or exit
+    changed_at_s: float = 0.0  # the time of its last start or exit
     is_up: bool = False
     is_ready: bool = False
-    is_hopeless: bool = False
+    failed_permanently: bool = False
     reason: str = ""
     evidence: CopyEvidence | None = None
 
     @property
     def name(self) -> str:
-        return make_copy_name(self.old.Name)
+        return make_copy_name(self.original.Name)
 
     @property
     def is_finished(self) -> bool:
         """True if the copy is ready, can never be ready, or has exited after its last start."""
-        is_exhausted = not self.is_up and self.starts >= self.most_starts
-        return self.is_ready or self.is_hopeless or is_exhausted
+        is_exhausted = not self.is_up and self.starts >= self.max_starts
+        return self.is_ready or self.failed_permanently or is_exhausted
 
 
 class CopyStarter:
@@ -122,10 +122,10 @@ class CopyStarter:
             has_dependency = any(may_depend_on(original, other) for other in containers)
             max_starts = _MAX_STARTS_WITH_DEPENDENCY if has_dependency else _MAX_STARTS
             run = _CopyRun(
-                old=original,
+                original=original,
                 requirements=plan_requirements(session.client, original),
-                saved_bytes=dump_sizes.get(original.Name, 0),
-                most_starts=max_starts,
+                saved_dump_bytes=dump_sizes.get(original.Name, 0),
+                max_starts=max_starts,
             )
             self._runs.append(run)
         self._last_ready_s = time.monotonic()  # when a copy last became ready
@@ -135,13 +135,13 @@ class CopyStarter:
         """Start the copies; return evidence and failures, both by the originals' names.
 
         Polls until all copies are finished or `_READY_TIMEOUT_S` has passed. A failed check counts
-        as a failure only if an earlier test verified the service. Raises NoMemoryForCopies.
+        as a failure only if an earlier test verified the service. Raises InsufficientMemory.
         """
         while True:
             for run in self._runs:
                 if _measure_spare_memory() < 0:
-                    raise NoMemoryForCopies("the machine ran short of memory")
-                if not run.is_hopeless:
+                    raise InsufficientMemory("the machine ran short of memory")
+                if not run.failed_permanently:
                     self._poll(run)
             if all(run.is_finished for run in self._runs) or time.monotonic() > self._deadline_s:
                 break
@@ -151,12 +151,12 @@ class CopyStarter:
         failures = {}
         for run in self._runs:
             if run.evidence is None:
-                failures[run.old.Name] = self._describe_failure(run)
-            elif run.evidence.failed_check and derive_service_key(run.old) in verified_before:
+                failures[run.original.Name] = self._describe_failure(run)
+            elif run.evidence.failed_check and derive_service_key(run.original) in verified_before:
                 run.reason = f"{run.evidence.detail}, but it worked in an earlier test"
-                failures[run.old.Name] = self._describe_failure(run)
+                failures[run.original.Name] = self._describe_failure(run)
             else:
-                evidence[run.old.Name] = run.evidence
+                evidence[run.original.Name] = run.evidence
         return evidence, failures
 
     def _poll(self, run: _CopyRun) -> None:
@@ -165,8 +165,8 @@ class CopyStarter:
         A copy with a dependency is restarted with exponential backoff.
         """
         if not run.is_up:
-            wait_s = 2 ** (run.starts - 1) if run.most_starts > _MAX_STARTS and run.starts else 0
-            if run.starts < run.most_starts and time.monotonic() >= run.since_s + wait_s:
+            wait_s = 2 ** (run.starts - 1) if run.max_starts > _MAX_STARTS and run.starts else 0
+            if run.starts < run.max_starts and time.monotonic() >= run.changed_at_s + wait_s:
                 self._start(run)
             return
         state = self._session.read_state(run.name)
@@ -174,7 +174,7 @@ class CopyStarter:
             run.is_up = False
             run.is_ready = False
             run.evidence = None
-            run.since_s = time.monotonic()
+            run.changed_at_s = time.monotonic()
             run.reason = f"exited with status {state.ExitCode}"
         elif not run.is_ready:
             self._check(run, state.Health.Status if state.Health else "")
@@ -187,20 +187,20 @@ class CopyStarter:
             run.is_up = True
         except EngineError as error:
             run.reason = format_error(error)
-        run.since_s = time.monotonic()
+        run.changed_at_s = time.monotonic()
 
     def _check(self, run: _CopyRun, health: str) -> None:
         """Record in `run` whether a running copy has started and is ready, or never will be.
 
         When a copy first becomes ready, the other copies get their start attempts back.
         """
-        dump = read_labels(run.old.Request.Labels).get(BACKUP_DUMP, "")
-        age_s = time.monotonic() - run.since_s
+        dump = read_labels(run.original.Request.Labels).get(BACKUP_DUMP, "")
+        age_s = time.monotonic() - run.changed_at_s
         run.reason = f"not ready after {_READY_TIMEOUT_S:.0f} s: {health or 'starting'}"
         if health == "unhealthy" and age_s > _UNHEALTHY_GRACE_S:
-            failure = CopyFailure("", self._describe_failure(run).lines)
-            if explain_inconclusive(run.old, failure, self._absent):
-                run.is_hopeless = True
+            failure = CopyFailure("", self._describe_failure(run).log_lines)
+            if explain_inconclusive(run.original, failure, self._absent):
+                run.failed_permanently = True
                 run.reason = "unhealthy"
         elif health == "healthy" or (not health and (dump or age_s > _MIN_UPTIME_S)):
             has_started = run.evidence is not None or not dump or self._try_dump(run, dump)
@@ -218,7 +218,7 @@ class CopyStarter:
 
         A ready copy is verified only if there was something to check, or with `has_dump`.
         """
-        readiness = check_copy(self._session.client, run.old, run.requirements)
+        readiness = check_copy(self._session.client, run.original, run.requirements)
         if not readiness.is_ready:
             return CopyEvidence(is_verified=False, detail=readiness.detail, failed_check=True)
         details = [] if readiness.evidence is ReadinessEvidence.NONE else [readiness.detail]
@@ -234,8 +234,8 @@ class CopyStarter:
         The timeout counts from the copy's start or from when any copy last became ready, whichever
         is later.
         """
-        timeout_s = read_policy(read_labels(run.old.Request.Labels)).timeout_s
-        waited_s = time.monotonic() - max(run.since_s, self._last_ready_s)
+        timeout_s = read_policy(read_labels(run.original.Request.Labels)).timeout_s
+        waited_s = time.monotonic() - max(run.changed_at_s, self._last_ready_s)
         return timeout_s is not None and waited_s > timeout_s
 
     def _try_dump(self, run: _CopyRun, dump: str) -> bool:
@@ -248,26 +248,26 @@ class CopyStarter:
         started_s = time.monotonic()
         chunks = read_dump(session.client, run.name, dump, session.work, session.settings.max_dump)
         try:
-            size_bytes = sum(map(len, session.steps.count(chunks, run.saved_bytes)))
+            size_bytes = sum(map(len, session.steps.count(chunks, run.saved_dump_bytes)))
         except (DumpFailed, EngineError) as error:  # it isn't ready, or has just exited
             run.reason = f"not ready after {_READY_TIMEOUT_S:.0f} s: {format_error(error)}"
             return False
         # The other copies weren't polled meanwhile.
         self._deadline_s += time.monotonic() - started_s
-        if 2 * size_bytes < run.saved_bytes:
-            run.is_hopeless = True
+        if 2 * size_bytes < run.saved_dump_bytes:
+            run.failed_permanently = True
             run.reason = (
                 f"its data is missing: its dump has {size_bytes} bytes, "
-                f"the saved one {run.saved_bytes}"
+                f"the saved one {run.saved_dump_bytes}"
             )
-        return not run.is_hopeless
+        return not run.failed_permanently
 
     def _describe_failure(self, run: _CopyRun) -> CopyFailure:
         """Return the copy's failure, with the tail of its log and health check output."""
         state = self._session.read_state(run.name)
         query = [("stdout", "1"), ("stderr", "1"), ("tail", str(_LOG_LINES))]
         log = self._session.client.call("GET", f"/containers/{run.name}/logs", query=query).read()
-        if not run.old.Request.Tty:
+        if not run.original.Request.Tty:
             log = b"".join(payload for _, payload in Demultiplexer().feed(log))
         lines = log.decode(errors="replace").splitlines()
         if state.Running and state.Health and state.Health.Log:

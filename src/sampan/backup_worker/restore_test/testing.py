@@ -16,7 +16,7 @@ from sampan.backup_worker.restore_test.start_groups import (
     find_inconclusive,
     plan_start_groups,
 )
-from sampan.backup_worker.restore_test.starting import CopyStarter, NoMemoryForCopies, check_memory
+from sampan.backup_worker.restore_test.starting import CopyStarter, InsufficientMemory, check_memory
 from sampan.backup_worker.scanning import scan_tree
 from sampan.backup_worker.session import BackupSession, fetch_engine_data, format_error
 from sampan.backup_worker.staging import InsufficientDiskSpace, fetch_trees
@@ -45,7 +45,7 @@ class RestoreTest:
         """Restore and start every start group, read the dumps, and check 5% of the repository.
 
         The backup's own problems and dumps of the wrong size become session problems. Swarm
-        services are reported as untested. Raises ResticFailed if the repository check fails.
+        services are reported as untested. Raises ResticError if the repository check fails.
         """
         session = self._session
         index = self._index
@@ -89,7 +89,7 @@ class RestoreTest:
         with session.record_errors(title):
             try:
                 self._test_together(groups, peers)
-            except (InsufficientDiskSpace, NoMemoryForCopies) as error:
+            except (InsufficientDiskSpace, InsufficientMemory) as error:
                 shortage = error.message
         copies.clean_up_job(session.client, session.work)
         session.work.mkdir()
@@ -111,7 +111,7 @@ class RestoreTest:
         """Restore the groups' files, start copies of their containers, and report the results.
 
         Untestable containers get no copy. If no testable container writes to saved data, only the
-        files are checked. Raises InsufficientDiskSpace, NoMemoryForCopies and DataLoss.
+        files are checked. Raises InsufficientDiskSpace, InsufficientMemory and DataLoss.
         """
         session = self._session
         index = self._index
@@ -236,13 +236,13 @@ class RestoreTest:
             send(text=f"Container {original.Name}: {failure.reason}")
         if not failure:
             return
-        for line in failure.lines:
+        for line in failure.log_lines:
             send(text=f"    {line}")
         if has_data and not untested_reason:
             # Results are stored and sent, so omit the log if the label forbids retaining the
             # container's data.
             is_private = read_labels(original.Request.Labels).get(TRASH) == "false"
-            last = "" if is_private else " | ".join(failure.lines[-3:])
+            last = "" if is_private else " | ".join(failure.log_lines[-3:])
             self._session.problems[title] = (
                 f"{failure.reason}{f': {last}' if last else ''} (if it can't start as a copy, give "
                 f"it the label {BACKUP_TEST}=false)"

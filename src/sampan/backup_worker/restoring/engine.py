@@ -256,7 +256,7 @@ class EngineRestorer:
                 with session.record_errors(name), suppress(UnsafeSymlink):
                     create_parents(self._index.parents, name, create_unrecorded=False)
         with session.record_errors("the domain files"):
-            server.adopt_site_files(self._index, self._engine.server.domains_folder)
+            server.copy_site_files(self._index, self._engine.server.domains_folder)
         for image in self._index.task_images:
             with session.record_errors(f"image {image}"):
                 session.ensure_image(self._index, image, tagged=True)

@@ -190,8 +190,10 @@ class FileRestorer:
                 raise Conflict("it has other data, and hasn't been restored yet: use --replace")
             return False
         if scan.has_data:
-            is_less = 2 * scan.entries < tree.entries or 2 * scan.size_bytes < tree.size_bytes
-            if is_less and target.is_dir() and not tree.engine_file:
+            has_under_half = (
+                2 * scan.entries < tree.entries or 2 * scan.size_bytes < tree.size_bytes
+            )
+            if has_under_half and target.is_dir() and not tree.engine_file:
                 raise Conflict("it has less than half of the backup's data: use --replace")
             return True
         if scan.entries == 1 and target.is_dir() and not self._is_in_use(target):
@@ -234,7 +236,7 @@ class FileRestorer:
         for tree, target in targets:
             self._warn_if_incomplete(tree)
             disk = Path(tree.disk or "/")
-            if target.is_relative_to(disk) and find_mount(disk).point != str(disk.resolve()):
+            if target.is_relative_to(disk) and find_mount(disk).mount_point != str(disk.resolve()):
                 send(warning=f"Warning: {tree.title} was on a disk at {disk}, which isn't mounted")
         engine = fetch_engine_data(self._session.client)
         writable = [
@@ -308,13 +310,13 @@ class FileRestorer:
         target = self._prepare(tree, staged)
         # A new volume has its directory now.
         with self.claim_paths([target] if tree.volume else []):
-            is_filled = tree.volume and not install.is_empty_directory(target)
-            if is_filled and not is_replaced:
+            has_content = tree.volume and not install.is_empty_directory(target)
+            if has_content and not is_replaced:
                 raise install.make_overwrite_error(tree.title)
             if not tree.engine_file:
                 self._progress.mark_staged(make_item_name(tree), staged)
             work_dir = self._session.work
-            if is_filled and target.name == DATA_DIRECTORY and not target.is_mount():
+            if has_content and target.name == DATA_DIRECTORY and not target.is_mount():
                 install.preserve_excluded(tree, self._swap_volume(tree, staged, target), target)
             elif replaced := install.install_tree(
                 work_dir, staged, target, replace=is_replaced or bool(tree.volume)
@@ -362,7 +364,7 @@ class FileRestorer:
         draft.mkdir(0o700)
         staged.rename(draft / DATA_DIRECTORY)
         snapshots.add(name, draft)
-        directory = snapshots.get(name).folder
+        directory = snapshots.get(name).directory
         snapshots.exchange(directory)
         send(text=f"Kept the previous content of {tree.title} as its snapshot {name}")
         return directory / DATA_DIRECTORY

@@ -89,9 +89,9 @@ def can_reflink(tree: SavedTree, directory: Path) -> bool:
 class _CopiedEntry(Struct):
     """An entry's state when copied. Any later change alters a reliable signature."""
 
-    facts: os.stat_result
+    file_stat: os.stat_result
     attributes: dict[str, bytes]
-    is_settled: bool = False
+    has_reliable_signature: bool = False
     fresh_until_s: float = 0.0
 
 
@@ -155,7 +155,7 @@ class ChangeCopy:
         old = self._copied.get(path)
         if old is None or time.monotonic() > old.fresh_until_s:
             return False
-        return _can_update_in_place(old.facts, file_stat)
+        return _can_update_in_place(old.file_stat, file_stat)
 
     def _find_changes(
         self, first_pass: ResticBackupResult, check_abort: AbortCheck
@@ -209,7 +209,7 @@ class ChangeCopy:
         """Remove an entry's copy. The path to a recorded copy contains no symlink."""
         copy = self._locate(path)
         entry = self._copied.pop(path, None)
-        if entry and stat.S_ISDIR(entry.facts.st_mode):
+        if entry and stat.S_ISDIR(entry.file_stat.st_mode):
             remove_directory(copy)
         elif entry:
             copy.unlink(missing_ok=True)
@@ -247,13 +247,15 @@ class ChangeCopy:
         old = self._copied.get(path)
         is_file = stat.S_ISREG(file_stat.st_mode)
         link_target = links.get((file_stat.st_dev, file_stat.st_ino))
-        if old and (link_target or not _can_update_in_place(old.facts, file_stat)):
+        if old and (link_target or not _can_update_in_place(old.file_stat, file_stat)):
             self._remove(path)
             old = None
         if not (
-            old and old.is_settled and compute_signature(old.facts) == compute_signature(file_stat)
+            old
+            and old.has_reliable_signature
+            and compute_signature(old.file_stat) == compute_signature(file_stat)
         ):
-            is_settled = file_stat.st_ctime_ns + _TIMESTAMP_GRANULARITY_NS < time.time_ns()
+            is_reliable = file_stat.st_ctime_ns + _TIMESTAMP_GRANULARITY_NS < time.time_ns()
             self._copied[path] = entry = _CopiedEntry(file_stat, {})
             if stat.S_ISDIR(file_stat.st_mode):
                 copy.mkdir(0o700, exist_ok=True)
@@ -268,26 +270,28 @@ class ChangeCopy:
                 elif not stat.S_ISDIR(file_stat.st_mode):
                     os.mknod(copy, file_stat.st_mode, file_stat.st_rdev)
                 entry.attributes = read_attributes(source)
-            entry.is_settled = is_settled
+            entry.has_reliable_signature = is_reliable
             entry.fresh_until_s = time.monotonic() + _FRESH_FOR_S
         if is_file and file_stat.st_nlink > 1:
             links.setdefault((file_stat.st_dev, file_stat.st_ino), copy)
 
-    def finish(self, flaw: str) -> None:
+    def finish(self, failure: str) -> None:
         """Write the copies' attributes and names.json, and set `entries` and the tree's counts.
 
-        Sets the tree's error to `flaw`, or else to the first read error.
+        Sets the tree's error to `failure`, or else to the first read error.
         """
         for path, entry in sorted(self._copied.items(), reverse=True):
-            write_attributes(self._locate(path), entry.facts, entry.attributes)
-            self.entries += stat.S_ISREG(entry.facts.st_mode) or stat.S_ISDIR(entry.facts.st_mode)
+            write_attributes(self._locate(path), entry.file_stat, entry.attributes)
+            self.entries += stat.S_ISREG(entry.file_stat.st_mode) or stat.S_ISDIR(
+                entry.file_stat.st_mode
+            )
         if self._copied:
             root = self.tree.stored
             names = {path.removeprefix(root): names for path, names in self._listings.items()}
             (self.directory / CHANGED_NAMES).write_text(json.dumps(names))  # escapes any bytes
             self.entries += 2  # that file and its directory
         self._scan.copy_to(self.tree)
-        self.tree.flaw = flaw or self._scan.failure
+        self.tree.flaw = failure or self._scan.failure
 
 
 def _can_update_in_place(old: os.stat_result, new: os.stat_result) -> bool:

@@ -62,7 +62,7 @@ class SourceHistory:
         self._sources = [
             source
             for source in sources
-            if source.left_out in {"", REASON_MISSING, REASON_REMOTE_COMPOSE_FILE}
+            if source.skip_reason in {"", REASON_MISSING, REASON_REMOTE_COMPOSE_FILE}
         ]
         paths = [os.path.realpath(name) for name in confirmed if name.startswith("/")]
         for source in self._sources:
@@ -84,7 +84,7 @@ class SourceHistory:
                 if disk not in mounted and not is_within(disk, source.excluded):
                     lost[source.name] = (
                         f"the disk at {disk} isn't mounted: mount it, or accept that with "
-                        f"--{'exclude' if source.lack else 'include'} {source.name}"
+                        f"--{'exclude' if source.error else 'include'} {source.name}"
                     )
         for stale in list_stale_mounts(engine, [source.path for source in self._sources]):
             for source in self._sources if stale.holds_data else ():
@@ -110,7 +110,9 @@ class SourceHistory:
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         excluded_paths = [os.path.realpath(name) for name in excluded if name.startswith("/")]
         gone = {
-            source.path for source in self._sources if source.left_out == REASON_REMOTE_COMPOSE_FILE
+            source.path
+            for source in self._sources
+            if source.skip_reason == REASON_REMOTE_COMPOSE_FILE
         }
         used = self._source_paths - gone
         dropped = {}
@@ -118,9 +120,11 @@ class SourceHistory:
             if path[0] != "/" or path in used or is_within(path, excluded_paths):
                 continue
             is_retained = record.has_data and not record.is_passing and record.backup in backups
-            is_missed = record.is_dropped or os.path.lexists(path) or set(record.disks) - mounted
+            should_report = (
+                record.is_dropped or os.path.lexists(path) or set(record.disks) - mounted
+            )
             is_saved = any(tree.contains(path) for tree in trees)
-            if is_retained and (is_missed or path in gone) and not is_saved:
+            if is_retained and (should_report or path in gone) and not is_saved:
                 dropped[path] = record.backup
         return dropped
 
@@ -140,8 +144,8 @@ class SourceHistory:
             tree = by_path.get(source.path)
             if not record or not record.has_data or record.backup not in backups:
                 continue
-            is_less = tree and (not tree.has_data or 10 * tree.entries < record.entries)
-            if is_less or source.left_out == REASON_MISSING:
+            has_shrunk = tree and (not tree.has_data or 10 * tree.entries < record.entries)
+            if has_shrunk or source.skip_reason == REASON_MISSING:
                 emptied[source.name] = record.backup
         return emptied
 

@@ -27,11 +27,11 @@ class WriterPause(Struct, frozen=True):
 
     has_writers: bool
     limit: str
-    end_s: float
+    deadline_s: float
 
     def check_deadline(self) -> None:
         """Raise Unavailable if containers are paused and the time limit has passed."""
-        if self.has_writers and time.monotonic() > self.end_s:
+        if self.has_writers and time.monotonic() > self.deadline_s:
             raise Unavailable(f"it wasn't read within a pause of {self.limit} (--max-pause)")
 
 

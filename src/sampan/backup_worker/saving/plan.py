@@ -36,14 +36,14 @@ def list_plan(
     measured = []
     for source in sources:
         first_scan = FirstScan()
-        is_measured = not source.lack and source.left_out in {"", REASON_EXCLUDED}
+        is_measured = not source.error and source.skip_reason in {"", REASON_EXCLUDED}
         tree = (
             measure_source(source, full_scan=True, on_entry=first_scan.record_entry)
             if is_measured
             else None
         )
         measured.append((source, tree))
-        if tree and not source.left_out and any(user.writes_to(tree.path) for user in running):
+        if tree and not source.skip_reason and any(user.writes_to(tree.path) for user in running):
             _warn_about_long_pause(tree, sum(first_scan.busy.values()), directory)
     lost = SourceHistory(directory, engine, sources, confirmed).find_lost(engine)
     engine_trees = plan_engine_files(engine)
@@ -72,12 +72,12 @@ def _make_row(source: DataSource, tree: SavedTree | None, loss: str) -> dict[str
     excluded = list(source.excluded)
     if tree and tree.entries > 1:
         excluded += [f"{source.path}/{pattern}" for pattern in source.patterns]
-    left_out = "" if loss else source.left_out
+    left_out = "" if loss else source.skip_reason
     return {
         "Name": source.title,
         "Size": tree.size_bytes if tree else None,
         "Users": sorted(source.users),
         "LeftOut": left_out,
-        "Lack": "" if left_out else loss or source.lack,
+        "Lack": "" if left_out else loss or source.error,
         "Excluded": [] if left_out else excluded,
     }

@@ -62,7 +62,7 @@ class TreeReader:
         self._first_pass = ResticBackupResult()
         self._precopies: dict[SavedTree, ChangeCopy] = {}  # begun during the first pass
         self._copies: list[ChangeCopy] = []  # finished, and not read yet
-        self.parts: set[str] = set()
+        self.snapshot_ids: set[str] = set()
 
     def save(self, groups: Sequence[SavedGroup], parent: str) -> None:
         """Save all trees; `parent` is the first snapshot of the last backup, or "".
@@ -178,11 +178,11 @@ class TreeReader:
         try:
             for copy in copies:
                 copy.update(self._first_pass, skip_recent=True)
-            flaw = self._update_in_pause(group, copies)
+            failure = self._update_in_pause(group, copies)
             for copy in copies:
-                if flaw:
+                if failure:
                     copy.update(self._first_pass)
-                copy.finish(flaw)
+                copy.finish(failure)
         except BaseException:
             for copy in copies:
                 remove_directory(copy.directory)
@@ -227,7 +227,7 @@ class TreeReader:
         finally:
             for copy in copies:
                 remove_directory(copy.directory)
-        self.parts.add(result.snapshot)
+        self.snapshot_ids.add(result.snapshot)
         for copy, path in zip(copies, paths, strict=True):
             tree = copy.tree
             tree.snapshot += f"+{result.snapshot}"
@@ -281,7 +281,7 @@ class TreeReader:
             check_abort=pause.check_deadline if pause else lambda: None,
             stall_timeout_s=_STALL_TIMEOUT_S if pause and pause.has_writers else None,
         )
-        self.parts.add(result.snapshot)
+        self.snapshot_ids.add(result.snapshot)
         for tree in trees:
             tree.snapshot = result.snapshot
             tree.flaw = result.errors.get(tree.stored, "")

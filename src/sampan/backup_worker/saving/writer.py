@@ -230,7 +230,7 @@ class BackupWriter:
         problems = self._session.problems
         lost = self._record_losses()
         problems |= {tree.title: tree.flaw for tree in index.trees if tree.flaw}
-        planned = {source.name: source.lack for source in self._sources if not source.left_out}
+        planned = {source.name: source.error for source in self._sources if not source.skip_reason}
         mounted = {
             mount.Source for container in self._containers.values() for mount in container.Mounts
         }
@@ -244,10 +244,10 @@ class BackupWriter:
             if source.name in lost and not tree:
                 unsaved[source.name] = problems[source.title] = lost[source.name]
                 continue
-            if source.left_out or not (source.name in planned or source.names & mounted):
+            if source.skip_reason or not (source.name in planned or source.names & mounted):
                 continue
-            if source.lack or not tree:
-                reason = source.lack or planned.get(source.name) or "it appeared during the backup"
+            if source.error or not tree:
+                reason = source.error or planned.get(source.name) or "it appeared during the backup"
                 unsaved[source.name] = problems[source.title] = reason
             elif tree.flaw:
                 unsaved[source.name] = tree.flaw
@@ -335,7 +335,7 @@ class BackupWriter:
         serials = (int(snapshot.tag_values.get("serial", 0)) for snapshot in self._engine_snapshots)
         volumes = sum(bool(tree.volume) for tree in index.trees)
         size_bytes = sum(tree.size_bytes for tree in index.trees)
-        parts = {*self._reader.parts, *index.images.values(), *index.dumps.values()}
+        parts = {*self._reader.snapshot_ids, *index.images.values(), *index.dumps.values()}
         # `restic backup` doesn't report a snapshot's tree.
         snapshots = self._restic.list_snapshots()
         tag_values = {

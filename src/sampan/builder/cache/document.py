@@ -88,7 +88,7 @@ def make_cache_document(
             continue
         exported_steps[step.key.digest] = ExportedStep(
             key=step.key.digest,
-            apart=step.key.apart,
+            apart=step.key.layer_key,
             base=step.key.parts.base,
             config=read_blob(image.id).decode(),
             layer=None if layer is None else indexes[layers[layer.diff_id]],

@@ -48,7 +48,7 @@ class CacheKey(msgspec.Struct, frozen=True):
 
     digest: str
     parts: KeyParts
-    apart: str = ""
+    layer_key: str = ""
     record: StepRecord | None = None
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from sampan.builder.cache.keys import CacheKey, StepLocation
 from sampan.builder.cache.records import SolvedStep, StepCache
-from sampan.builder.progress import Reason
+from sampan.builder.progress import MissReason
 from sampan.builder.results import VertexResult
 from sampan.store.image_records import LocalLayer
 
@@ -40,7 +40,7 @@ class NamespacedCache:
         """Find a cached layer by its layer key, within this namespace only."""
         return await self._cache.find_layer(self._hash_with_namespace(layer_key))
 
-    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[MissReason, ...]:
         """Return the reasons why this namespace has no cached result for the step."""
         return await self._cache.explain_miss(self._scope_key(key), self._scope_step(step))
 
@@ -67,7 +67,7 @@ class NamespacedCache:
         return replace(
             key,
             digest=self._hash_with_namespace(key.digest),
-            apart=key.apart and self._hash_with_namespace(key.apart),
+            layer_key=key.layer_key and self._hash_with_namespace(key.layer_key),
         )
 
     def _scope_step(self, step: StepLocation) -> StepLocation:

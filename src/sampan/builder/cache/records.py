@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from sampan.builder.cache.keys import CacheKey, KeyParts, StepLocation
 from sampan.builder.cache.misses import StepInputs, collect_inputs, list_reasons
-from sampan.builder.progress import Reason
+from sampan.builder.progress import MissReason
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.concurrency.workers import Workers
@@ -75,10 +75,10 @@ class StepCache(Protocol):
         ...
 
     async def find_layer(self, layer_key: str) -> LocalLayer | None:
-        """Return the layer of a step with this `CacheKey.apart`, whatever its base image was."""
+        """Return the layer of a step with this `CacheKey.layer_key`, whatever its base image."""
         ...
 
-    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[MissReason, ...]:
         """Return the ways in which the step differs from its last build; at least one."""
         ...
 
@@ -139,7 +139,7 @@ class BuildCache:
         """See StepCache; the layer must come from one of the images `image_ids`, if given."""
         return await self._workers.run(self._find_layer, layer_key, image_ids)
 
-    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[MissReason, ...]:
         """Explain a cache miss by comparing the step's inputs with its last build's."""
         return await self._workers.run(self._explain_miss, key, step)
 
@@ -303,7 +303,7 @@ class BuildCache:
         except NotFound:
             return ""
 
-    def _explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
+    def _explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[MissReason, ...]:
         """Compare the step's inputs with its last build's, found by text or else by index."""
         previous = None
         for location in step.lookup_keys():
@@ -328,8 +328,8 @@ class BuildCache:
                 before=collect_inputs(solved.key, solved.step),
             )
             bodies[solved.key.digest] = msgspec.json.encode(entry)
-            if solved.key.apart:
-                bodies[f"{_LAYER_KEY_PREFIX}{solved.key.apart}"] = solved.key.digest.encode()
+            if solved.key.layer_key:
+                bodies[f"{_LAYER_KEY_PREFIX}{solved.key.layer_key}"] = solved.key.digest.encode()
             if solved.step.text:
                 for location in solved.step.lookup_keys():
                     bodies[f"{_LOCATION_PREFIX}{location}"] = solved.key.digest.encode()
@@ -388,7 +388,7 @@ class CacheView(StoreUser, kw_only=True):
     async def prefetch(self, steps: Sequence[StepLocation]) -> AbstractContextManager[object]:
         return await self.cache.prefetch(steps)
 
-    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[MissReason, ...]:
         return await self.cache.explain_miss(key, step)
 
     async def record(self, steps: Sequence[SolvedStep]) -> None:

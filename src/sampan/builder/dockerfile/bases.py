@@ -6,7 +6,7 @@ from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.errors import InvalidArgument
-from sampan.oci.reference import IdentifierAsName, parse_reference
+from sampan.oci.reference import HexRepositoryName, parse_reference
 
 PLATFORM_ARGUMENTS = frozenset(
     f"{side}{part}"
@@ -46,7 +46,7 @@ def is_reference(text: str) -> bool:
     """Return whether the text is a valid image reference or image id."""
     try:
         parse_reference(text)
-    except IdentifierAsName:  # the id of a local image
+    except HexRepositoryName:  # the id of a local image
         return True
     except InvalidArgument:
         return False

@@ -3,7 +3,7 @@
 import re
 from functools import lru_cache
 
-from sampan.lib.globbing import ANY, DIRECTORIES, STAR, Matcher, compile_glob
+from sampan.lib.globbing import DIRECTORIES, GLOBSTAR, STAR, Matcher, compile_glob
 
 
 @lru_cache(maxsize=1024)
@@ -34,7 +34,7 @@ def _split_pattern(pattern: str) -> list[str]:
                 position += 1
                 segments.append(DIRECTORIES)
             else:
-                segments.append(ANY)
+                segments.append(GLOBSTAR)
         elif char == "?":
             segments.append("[^/]")
         elif char == "[":

@@ -55,7 +55,7 @@ class LexResult(Struct, frozen=True):
     lines: tuple[LogicalLine, ...]
     escape: str
     directives: dict[str, str]
-    gaps: tuple[SourceRange, ...]
+    empty_continuations: tuple[SourceRange, ...]
 
 
 def lex(text: str) -> LexResult:
@@ -80,7 +80,7 @@ def lex(text: str) -> LexResult:
     lines = tuple(islice(reader.read_logical_lines(), MAX_INSTRUCTIONS + 1))
     if len(lines) > MAX_INSTRUCTIONS:
         raise DockerfileSyntax(f"more than {MAX_INSTRUCTIONS} instructions", lines[-1].where)
-    return LexResult(lines, escape, directives, tuple(reader.gaps))
+    return LexResult(lines, escape, directives, tuple(reader.empty_continuations))
 
 
 def _read_directives(physical: list[str]) -> dict[str, str]:
@@ -115,9 +115,9 @@ class _LineReader:
         self._escape = escape
         quoted = re.escape(escape)
         self._continuation = re.compile(rf"(?:(?P<kept>[^{quoted}])|^){quoted}[ \t]*$")
-        self._has_gap = False
+        self._has_empty_line = False
         self._comment: list[str] = []
-        self.gaps: list[SourceRange] = []
+        self.empty_continuations: list[SourceRange] = []
 
     def read_logical_lines(self) -> Iterator[LogicalLine]:
         """Yield each instruction with its continuation lines joined and heredocs read.
@@ -138,8 +138,8 @@ class _LineReader:
             if text.strip():
                 heredocs = self._read_heredocs(text, start)
                 where = SourceRange(start + 1, self._next_index)
-                if self._has_gap:
-                    self.gaps.append(SourceRange(end, end))
+                if self._has_empty_line:
+                    self.empty_continuations.append(SourceRange(end, end))
                 yield LogicalLine(text.strip(), where, heredocs, "\n".join(self._comment))
             self._comment = []
 
@@ -156,14 +156,14 @@ class _LineReader:
         Comments and empty lines are skipped; an empty line sets `_has_empty_line`.
         """
         text, is_continued = self._strip_continuation(line)
-        self._has_gap = False
+        self._has_empty_line = False
         while is_continued and self._next_index < len(self._physical):
             line = self._physical[self._next_index]
             self._next_index += 1
             if line.lstrip().startswith("#"):
                 continue
             if not line.strip():
-                self._has_gap = True
+                self._has_empty_line = True
                 continue
             part, is_continued = self._strip_continuation(line)
             text += part

@@ -134,7 +134,7 @@ def _check_text(file: Dockerfile) -> tuple[LintWarning, ...]:
 
 def make_warning(rule: LintRule, where: SourceRange, *message_args: object) -> LintWarning:
     """Build a rule's warning, with `message_args` filled into the rule's message."""
-    return LintWarning(rule, rule.text.format(*message_args), where)
+    return LintWarning(rule, rule.template.format(*message_args), where)
 
 
 # --- lines ----------------------------------------------------------------------------------
@@ -145,7 +145,7 @@ def _check_lines(file: Dockerfile) -> Iterator[LintWarning]:
 
     Casing is checked only from the first FROM on.
     """
-    for where in file.gaps:
+    for where in file.empty_continuations:
         yield make_warning(LintRule.NoEmptyContinuation, where)
     first = next(index for index, node in enumerate(file.nodes) if node.keyword == "FROM")
     yield from _check_casing(file.nodes[first:])
@@ -273,9 +273,9 @@ def _check_base(
     """
     base = stage.base
     for word in (base.base, base.platform):
-        missed: dict[str, str] = {}
-        expand_or_empty(word, WatchedVariables(defaults, missed, declared), escape)
-        for name in missed:
+        undefined: dict[str, str] = {}
+        expand_or_empty(word, WatchedVariables(defaults, undefined, declared), escape)
+        for name in undefined:
             yield make_warning(
                 LintRule.UndefinedArgInFrom, base.where, name, suggest_name(name, declared)
             )

@@ -129,7 +129,7 @@ class LintRule(Enum):
 
     def __init__(self, description: str, text: str, experimental: bool = False) -> None:
         self.description = description
-        self.text = text
+        self.template = text
         self.experimental = experimental
 
 

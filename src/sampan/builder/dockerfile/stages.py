@@ -37,9 +37,9 @@ class Dockerfile(Struct, frozen=True, eq=False):
     stages: tuple[DockerfileStage, ...]
     escape: str
     nodes: tuple[ParsedLine, ...] = ()
-    gaps: tuple[SourceRange, ...] = ()
+    empty_continuations: tuple[SourceRange, ...] = ()
     directives: Mapping[str, str] = field(default_factory=dict)
-    named: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    stage_indexes: Mapping[str, Sequence[int]] = field(default_factory=dict)
 
     def resolve_target(self, target: str) -> int:
         """Return the index of the stage `target`, or of the last one for "".
@@ -57,7 +57,7 @@ class Dockerfile(Struct, frozen=True, eq=False):
 
     def find_earlier(self, name: str, before: int) -> DockerfileStage | None:
         """Return the nearest stage of that name before the index `before`, or None."""
-        indexes = self.named.get(name.lower(), ())
+        indexes = self.stage_indexes.get(name.lower(), ())
         position = bisect_left(indexes, before)
         return self.stages[indexes[position - 1]] if position else None
 
@@ -105,7 +105,7 @@ class TargetNotFound(InvalidArgument):
         super().__init__(f'target stage "{target}" could not be found')
 
 
-class NoStage(InvalidArgument):
+class NoBuildStage(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("no build stage in current context")
 
@@ -114,8 +114,8 @@ class NoStage(InvalidArgument):
 def parse_dockerfile(text: str) -> Dockerfile:
     """Parse a Dockerfile's text; recent results are cached.
 
-    Raises DockerfileSyntax (also for a file without instructions), BadInstruction, and NoStage if
-    FROM is missing or follows an instruction other than ARG.
+    Raises DockerfileSyntax (also for a file without instructions), BadInstruction, and NoBuildStage
+    if FROM is missing or follows an instruction other than ARG.
     """
     lexed = lex(text)
     if not lexed.lines:
@@ -135,9 +135,9 @@ def parse_dockerfile(text: str) -> Dockerfile:
         elif isinstance(instruction, kinds.Arg):
             global_args.append(instruction)
         else:
-            raise NoStage
+            raise NoBuildStage
     if not froms:
-        raise NoStage
+        raise NoBuildStage
     stages = tuple(
         DockerfileStage(index, base, tuple(body))
         for index, (base, body) in enumerate(zip(froms, bodies, strict=True))
@@ -151,7 +151,7 @@ def parse_dockerfile(text: str) -> Dockerfile:
         stages,
         lexed.escape,
         tuple(nodes),
-        lexed.gaps,
+        lexed.empty_continuations,
         lexed.directives,
         indexes_by_name,
     )

@@ -24,7 +24,7 @@ ArgumentValues = Mapping[str, str | None]
 
 
 class _ArgumentSources(Struct, frozen=True):
-    given: ArgumentValues
+    build_args: ArgumentValues
     defaults: ArgumentValues
 
 
@@ -74,16 +74,16 @@ def _check_stage(
     An instruction that fails to expand is skipped. WORKDIR sets `scope.has_workdir`.
     """
     for step in stage.instructions:
-        missed: dict[str, str] = {}
+        undefined: dict[str, str] = {}
         try:
             _expand_instruction(
-                step, scope, WatchedVariables(scope.values, missed, scope.declared), escape
+                step, scope, WatchedVariables(scope.values, undefined, scope.declared), escape
             )
         except InvalidArgument:
             continue  # the build reports this error
         if isinstance(step, kinds.Arg):
-            _declare_args(step, scope, arguments, missed, escape)
-        for name, suggestion in sorted(missed.items()):
+            _declare_args(step, scope, arguments, undefined, escape)
+        for name, suggestion in sorted(undefined.items()):
             yield LintRule.UndefinedVar, step.where, (name, suggestion)
         if isinstance(step, kinds.Env):
             pairs = ([expand(word, scope.values, escape) for word in pair] for pair in step.pairs)
@@ -109,22 +109,22 @@ def _declare_args(
     step: kinds.Arg,
     scope: _Scope,
     arguments: _ArgumentSources,
-    missed: dict[str, str],
+    undefined: dict[str, str],
     escape: str,
 ) -> None:
     """Add an ARG's names to `scope`, in order: each default sees the names before it.
 
     The value is the build argument, else the default, else the global ARG's value. Undefined
-    variables in defaults are added to `missed`.
+    variables in defaults are added to `undefined`.
     """
     for name, default in step.names:
-        value = arguments.given.get(name)
+        value = arguments.build_args.get(name)
         if value is None and default is None:
             value = arguments.defaults.get(name)
         elif value is None and default is not None:
             with suppress(InvalidArgument):  # the build reports this error
                 value = expand(
-                    default, WatchedVariables(scope.values, missed, scope.declared), escape
+                    default, WatchedVariables(scope.values, undefined, scope.declared), escape
                 )
         scope.declared.add(name)
         if value is not None:

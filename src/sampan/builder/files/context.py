@@ -43,7 +43,7 @@ class ContextPathForbidden(InvalidArgument):
         super().__init__(f"forbidden path outside the build context: {path} ()")
 
 
-class NotAFile(InvalidArgument):
+class NotRegularFile(InvalidArgument):
     def __init__(self, path: str) -> None:
         super().__init__(f"unexpected error reading Dockerfile: read {path}: is a directory")
 
@@ -123,7 +123,8 @@ class ContextTree:
     def read_text(self, path: str) -> str:
         """Return a text file of the context, by a name that the client gave; follows symlinks.
 
-        Raises ContextPathForbidden, ContextFileMissing, NotAFile, and InvalidArgument above 8 MiB.
+        Raises ContextPathForbidden, ContextFileMissing, NotRegularFile, and InvalidArgument above 8
+        MiB.
         """
         try:
             relative_path = "/".join(split_strict(path))
@@ -133,7 +134,7 @@ class ContextTree:
         if resolved is None:
             raise ContextFileMissing(path)
         if resolved.entry.kind is not TarKind.REGULAR:
-            raise NotAFile(path)
+            raise NotRegularFile(path)
         if resolved.entry.size_bytes > _MAX_TEXT_BYTES:
             raise InvalidArgument(f"{path} is too large")
         return b"".join(self.data(resolved.entry)).decode("utf-8", "surrogateescape")
@@ -145,7 +146,7 @@ class ContextTree:
         """
         try:
             return self.read_text(path)
-        except (ContextFileMissing, ContextPathForbidden, NotAFile):
+        except (ContextFileMissing, ContextPathForbidden, NotRegularFile):
             return None
 
     def _add_entry(self, path: str, entry: TarEntry) -> None:

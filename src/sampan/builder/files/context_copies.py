@@ -31,7 +31,7 @@ from sampan.builder.files.context import ContextTree, SpooledFile
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.linux.libc import punch_hole
 
@@ -119,7 +119,7 @@ class _Index(msgspec.Struct, frozen=True, array_like=True):
 Selections = dict[str, list[bytes]]  # announcements, in order
 
 
-class ContextCopy(Collaborator, kw_only=True):
+class ContextCopy(BaseComponent, kw_only=True):
     """The cached copy of one directory. Close it when nothing reads from it any more.
 
     `files` is keyed by announcement. `spool_end` is the offset for new content.
@@ -133,7 +133,7 @@ class ContextCopy(Collaborator, kw_only=True):
     files: dict[bytes, CopiedFile] = field(default_factory=dict)
     selections: Selections = field(default_factory=dict)
     trees: dict[str, ContextTree] = field(default_factory=dict)  # by selection
-    users: int = 0
+    ref_count: int = 0
     expiry: asyncio.TimerHandle | None = None
 
     def reserve(self, size_bytes: int) -> int:
@@ -206,7 +206,7 @@ class ContextCopies:
             if copy.expiry is not None:
                 copy.expiry.cancel()
                 copy.expiry = None
-            copy.users += 1
+            copy.ref_count += 1
             return copy
 
     async def _open_new(self, key: str, title: str) -> ContextCopy:
@@ -223,8 +223,8 @@ class ContextCopies:
 
     def close(self, copy: ContextCopy) -> None:
         """Release a copy; it stays in memory for a minute after its last user."""
-        copy.users -= 1
-        if not copy.users:
+        copy.ref_count -= 1
+        if not copy.ref_count:
             loop = asyncio.get_running_loop()
             copy.expiry = loop.call_later(_MEMORY_RETENTION_S, self._evict, copy)
 
@@ -247,7 +247,7 @@ class ContextCopies:
             return
         # Free space only if no other build may be reading old content, and this build has no
         # content outside the index.
-        can_free = copy.users == 1 and None not in copied_files.values()
+        can_free = copy.ref_count == 1 and None not in copied_files.values()
         files = copy.files
         selections = copy.selections
         save = partial(
@@ -261,7 +261,7 @@ class ContextCopies:
 
     async def list(self) -> Sequence[CacheDirectory]:
         """Describe the copies on disk, with their allocated size and whether a build uses them."""
-        in_use = frozenset(key for key, copy in self._open_copies.items() if copy.users)
+        in_use = frozenset(key for key, copy in self._open_copies.items() if copy.ref_count)
         return await self._workers.run(self._list, in_use)
 
     async def remove(self, keys: Sequence[str]) -> int:
@@ -270,7 +270,7 @@ class ContextCopies:
         Malformed keys are skipped. A well-formed key counts even if it has no copy.
         """
         async with self._open_lock:
-            used = {key for key, copy in self._open_copies.items() if copy.users}
+            used = {key for key, copy in self._open_copies.items() if copy.ref_count}
             unused = [key for key in keys if key not in used and _KEY_PATTERN.fullmatch(key)]
             for key in unused:
                 copy = self._open_copies.get(key)

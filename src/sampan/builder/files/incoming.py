@@ -29,7 +29,7 @@ _MAX_DEPTH = 255
 _MAX_GROWTH_BYTES = 64 << 20  # of a file that grows during the transfer
 
 
-class UnknownFile(InvalidArgument):
+class UnexpectedFileContent(InvalidArgument):
     def __init__(self, index: int) -> None:
         super().__init__(f"content of file {index} was not asked for")
 
@@ -39,8 +39,8 @@ class _IncomingFile(Struct):
 
     path: str
     offset: int
-    room: int
-    said: bytes
+    reserved_bytes: int
+    announcement: bytes
     size_bytes: int = 0
     excess: bytearray = field(default_factory=bytearray)
     digest: "hashlib._Hash" = field(default_factory=hashlib.sha256)
@@ -119,13 +119,13 @@ class IncomingContext:
     def write(self, index: int, chunk: bytes) -> int:
         """Append to a file's content, and return its size so far.
 
-        Raises UnknownFile, and InvalidArgument if the file exceeds its announced size by more than
-        64 MiB.
+        Raises UnexpectedFileContent, and InvalidArgument if the file exceeds its announced size by
+        more than 64 MiB.
         """
         file = self._incoming.get(index)
         if file is None:
-            raise UnknownFile(index)
-        fitting_bytes = max(min(len(chunk), file.room - file.size_bytes), 0)
+            raise UnexpectedFileContent(index)
+        fitting_bytes = max(min(len(chunk), file.reserved_bytes - file.size_bytes), 0)
         write_all(self._spool_fd, chunk[:fitting_bytes], file.offset + file.size_bytes)
         file.excess += chunk[fitting_bytes:]
         if len(file.excess) > _MAX_GROWTH_BYTES:
@@ -137,20 +137,20 @@ class IncomingContext:
     def finish_file(self, index: int) -> None:
         """Finish a fully received file.
 
-        Raises UnknownFile. A file whose size differs from the announced size gets its actual size,
-        and is not cached.
+        Raises UnexpectedFileContent. A file whose size differs from the announced size gets its
+        actual size, and is not cached.
         """
         file = self._incoming.pop(index, None)
         if file is None:
-            raise UnknownFile(index)
+            raise UnexpectedFileContent(index)
         if file.excess:
-            content = os.pread(self._spool_fd, file.room, file.offset) + file.excess
+            content = os.pread(self._spool_fd, file.reserved_bytes, file.offset) + file.excess
             file.offset = self._reserve(len(content))
             write_all(self._spool_fd, content, file.offset)
         blob = self._blobs[file.path] = SpooledFile(file.offset, file.digest.hexdigest())
         entry = self._entries[file.path]
         if file.size_bytes == entry.size_bytes:
-            self.received[file.said] = CopiedFile(entry, blob)
+            self.received[file.announcement] = CopiedFile(entry, blob)
         else:
             self._entries[file.path] = msgspec.structs.replace(entry, size_bytes=file.size_bytes)
 

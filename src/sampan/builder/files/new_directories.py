@@ -48,7 +48,7 @@ class NewDirectory(Struct, frozen=True):
 
     tree: FileTree
     source: str
-    change: CopyTransform
+    transform: CopyTransform
 
 
 class NewDirectories:
@@ -78,10 +78,10 @@ class NewDirectories:
         root_fd = os.open(root, _ROOT_FLAGS)
         try:
             with Extractor(root, layer=False) as extractor:
-                filling = _DirectoryFiller(
+                filler = _DirectoryFiller(
                     self.first_paths, self._archived, extractor, archive, root_fd
                 )
-                filling.add_all(directory, path, on_written)
+                filler.add_all(directory, path, on_written)
                 extractor.finish()
         except BadEntry as error:
             raise CopyFailed(error.message) from error
@@ -92,7 +92,7 @@ class NewDirectories:
 
 
 class _DirectoryFiller(Struct, frozen=True):
-    firsts: dict[Hashable, str]
+    first_paths: dict[Hashable, str]
     archived: set[str]
     extractor: Extractor
     archive: TreeWriter
@@ -106,7 +106,7 @@ class _DirectoryFiller(Struct, frozen=True):
         tree = directory.tree
         prefix_length = len(directory.source) + 1 if directory.source else 0
         for entry in walk(tree, directory.source):
-            target_entry = directory.change(entry, f"{path}/{entry.name[prefix_length:]}")
+            target_entry = directory.transform(entry, f"{path}/{entry.name[prefix_length:]}")
             if entry.kind is TarKind.REGULAR:
                 self._add_file(tree, entry, target_entry)
             elif entry.kind is TarKind.DIRECTORY:
@@ -136,7 +136,7 @@ class _DirectoryFiller(Struct, frozen=True):
         """
         path = target_entry.name
         inode = tree.inode(entry)
-        first = path if inode is None else self.firsts.setdefault(inode, path)
+        first = path if inode is None else self.first_paths.setdefault(inode, path)
         if first == path:
             if entry.size_bytes <= _SMALL_FILE_BYTES:
                 data = b"".join(tree.data(entry))
@@ -184,14 +184,14 @@ class _TeeReader(TarReader):
         self, chunks: Iterator[bytes | memoryview], target_entry: TarEntry, archive: TreeWriter
     ) -> None:
         self._data = chunks
-        self._placed = target_entry
+        self._target_entry = target_entry
         self._archive = archive
         self._descriptor = -1
 
     def copy_to(self, descriptor: int) -> None:
         """Write the file's content both to `descriptor` and to the archive."""
         self._descriptor = descriptor
-        self._archive.add_entry(self._placed, self)
+        self._archive.add_entry(self._target_entry, self)
 
     def read(self, size: int = CHUNK) -> memoryview:
         """Return the file's next chunk, after also writing the chunk to the disk."""

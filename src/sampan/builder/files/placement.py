@@ -39,7 +39,7 @@ from sampan.store.trees.decompress import Compression, CorruptCompression, open_
 from sampan.store.trees.extractor import BadEntry, DirectoryInTheWay, Extractor
 
 
-class ManySources(InvalidArgument):
+class DestinationNotDirectory(InvalidArgument):
     """Several sources for one file; BuildKit would let the last one win."""
 
     def __init__(self, keyword: str) -> None:
@@ -52,9 +52,9 @@ class ManySources(InvalidArgument):
 class CopyRules(Struct, frozen=True, kw_only=True):
     """The options of one copy. `keep_owner` is set for --from; `downloads` names remote files.
 
-    `unpack=None` applies ADD's default: unpack local archives, but not downloads. With `replaces`,
-    files and directories may replace each other. `mtime_ns` overrides all file times, and
-    `folder_mode` applies to newly created parent directories.
+    `unpack=None` applies ADD's default: unpack local archives, but not downloads. With
+    `always_replace`, files and directories may replace each other. `mtime_ns` overrides all file
+    times, and `parent_mode` applies to newly created parent directories.
     """
 
     keyword: str
@@ -64,9 +64,9 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     keep_owner: bool
     unpack: bool | None
     downloads: frozenset[str] = frozenset()
-    replaces: bool = False
+    always_replace: bool = False
     mtime_ns: int | None = None
-    folder_mode: int = 0o755
+    parent_mode: int = 0o755
 
     def should_unpack(self, name: str) -> bool:
         """Return whether an archive of that name is to be unpacked."""
@@ -87,10 +87,12 @@ def copy_selected(
 ) -> None:
     """Copy the selected entries into `root`; new directories may be added to `deferred` unfilled.
 
-    Raises CopyFailed, ManySources, and InvalidArgument for bad archives and owners.
+    Raises CopyFailed, DestinationNotDirectory, and InvalidArgument for bad archives and owners.
     """
     owner = resolve_owner(root, rules.chown) if rules.chown else None
-    if len(selected) > 1 or any(selection.above or selection.is_filtered for selection in selected):
+    if len(selected) > 1 or any(
+        selection.parents or selection.is_filtered for selection in selected
+    ):
         deferred = None  # sources may share a directory, and filters may omit directories
     try:
         for selection in selected:
@@ -130,15 +132,15 @@ def _copy_source(
     """Copy or unpack one COPY or ADD source to its destination below `root`.
 
     A new destination directory for a directory source gets `--chmod` too, and is left unfilled if
-    `deferred` is given. Raises ManySources if one of several files would become the destination
-    itself.
+    `deferred` is given. Raises DestinationNotDirectory if one of several files would become the
+    destination itself.
     """
     into_directory = rules.destination.endswith("/")
     transform = partial(_adapt_entry, rules=rules, owner=owner)
     if selection.is_merged:
         is_new = not resolve_beneath(root, rules.destination).exists()
         directory = _ensure_destination(root, rules, owner)
-        if is_new and rules.chmod is not None and not selection.above:
+        if is_new and rules.chmod is not None and not selection.parents:
             directory.chmod(rules.chmod(stat.S_IMODE(directory.stat().st_mode), True))
         if is_new and deferred is not None:
             deferred.add(
@@ -146,7 +148,9 @@ def _copy_source(
                 NewDirectory(selection.tree, selection.path, transform),
             )
         else:
-            _copy_entries(root, directory, selection, transform, deferred, replaces=rules.replaces)
+            _copy_entries(
+                root, directory, selection, transform, deferred, always_replace=rules.always_replace
+            )
         return
     if rules.should_unpack(selection.name) and _is_archive(selection):
         directory = _ensure_destination(root, rules, owner)
@@ -158,9 +162,9 @@ def _copy_source(
     if into_directory or target.is_dir():
         target = _ensure_destination(root, rules, owner) / selection.name
     elif not is_only_source:
-        raise ManySources(rules.keyword)
+        raise DestinationNotDirectory(rules.keyword)
     _make_parents(root, target.parent, rules, owner)
-    _copy_entries(root, target, selection, transform, replaces=rules.replaces)
+    _copy_entries(root, target, selection, transform, always_replace=rules.always_replace)
 
 
 def _ensure_destination(root: Path, rules: CopyRules, owner: tuple[int, int] | None) -> Path:
@@ -173,12 +177,12 @@ def _ensure_destination(root: Path, rules: CopyRules, owner: tuple[int, int] | N
 def _make_parents(
     root: Path, directory: Path, rules: CopyRules, owner: tuple[int, int] | None
 ) -> None:
-    """Create `directory` and its missing parents below `root`, with `rules.folder_mode`.
+    """Create `directory` and its missing parents below `root`, with `rules.parent_mode`.
 
     They belong to `owner`, or else to root.
     """
     path = "/" + str(directory.relative_to(root))
-    make_dirs_beneath(root, path, mode=rules.folder_mode, owner=owner or (0, 0))
+    make_dirs_beneath(root, path, mode=rules.parent_mode, owner=owner or (0, 0))
 
 
 def _copy_entries(
@@ -188,17 +192,17 @@ def _copy_entries(
     transform: CopyTransform,
     deferred: NewDirectories | None = None,
     *,
-    replaces: bool,
+    always_replace: bool,
 ) -> None:
     """Copy the entries of one source to `target`, and keep its hard links.
 
-    With `deferred`, new subdirectories are created empty and added to it. Only with `replaces` may
-    a file replace a directory.
+    With `deferred`, new subdirectories are created empty and added to it. Only with
+    `always_replace` may a file replace a directory.
     """
     base = target.relative_to(root).parts
     first_paths = {} if deferred is None else deferred.first_paths
     skipped: set[str] = set()
-    with Extractor(root, layer=False, keep_directories=not replaces) as extractor:
+    with Extractor(root, layer=False, keep_directories=not always_replace) as extractor:
         for name, entry in selection.entries(skipped):
             path = "/".join((*base, name)) if name else "/".join(base)
             target_entry = transform(entry, path)

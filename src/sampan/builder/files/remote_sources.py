@@ -32,7 +32,7 @@ class BadChecksum(InvalidArgument):
     pass
 
 
-class Downloaded(Struct, frozen=True):
+class DownloadedFile(Struct, frozen=True):
     """A downloaded file. `name` is the last element of the URL's path; `path` may be moved."""
 
     path: Path
@@ -44,7 +44,7 @@ class Downloaded(Struct, frozen=True):
 class Downloader(Protocol):
     """Fetches sources that live as long as the build. Failures are SampanErrors."""
 
-    async def download(self, url: str) -> Downloaded: ...
+    async def download(self, url: str) -> DownloadedFile: ...
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
         """Check out the repository at `url`, and return its directory."""

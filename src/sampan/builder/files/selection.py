@@ -32,27 +32,27 @@ class SourceMissing(InvalidArgument):
     """A COPY source doesn't exist. With `from_context`, .dockerignore may be the reason."""
 
     def __init__(self, keyword: str, path: str, *, from_context: bool) -> None:
-        where = "file not found in build context or excluded by .dockerignore: "
+        hint = "file not found in build context or excluded by .dockerignore: "
         super().__init__(
-            f"{keyword} failed: {where if from_context else ''}stat {path}: file does not exist"
+            f"{keyword} failed: {hint if from_context else ''}stat {path}: file does not exist"
         )
 
 
 class SelectedSource(Struct, frozen=True):
     """One expanded source: `path` in `tree`, with symlinks resolved.
 
-    `called` is the path as written, and `name` is its last component. `above` lists the paths that
-    --parents creates in the destination, outermost first and ending with the entry itself.
-    `excluded` has the --exclude patterns. If `included` is set, only matching entries and their
-    parent directories are selected.
+    `written_path` is the path as written, and `name` is its last component. `parents` lists the
+    paths that --parents creates in the destination, outermost first and ending with the entry
+    itself. `excluded` has the --exclude patterns. If `included` is set, only matching entries and
+    their parent directories are selected.
     """
 
     tree: FileTree
     path: str
     name: str
     entry: TarEntry
-    called: str = ""
-    above: tuple[str, ...] = ()
+    written_path: str = ""
+    parents: tuple[str, ...] = ()
     excluded: IgnoreRules | None = None
     included: IgnoreRules | None = None
 
@@ -68,7 +68,7 @@ class SelectedSource(Struct, frozen=True):
     @property
     def is_merged(self) -> bool:
         """Return whether the source's entries are merged into a destination directory."""
-        return self.is_directory or bool(self.above)
+        return self.is_directory or bool(self.parents)
 
     def entries(self, skipped: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
         """Yield each entry with its path below the destination, which is "" for a lone file.
@@ -96,8 +96,8 @@ class SelectedSource(Struct, frozen=True):
                 yield "", self.entry
             return
         prefix = ""
-        if self.above:
-            prefix = self.above[-1]
+        if self.parents:
+            prefix = self.parents[-1]
             if self._is_excluded(prefix):
                 return
             yield from self._list_parents()
@@ -113,8 +113,8 @@ class SelectedSource(Struct, frozen=True):
 
     def _list_parents(self) -> Iterator[tuple[str, TarEntry]]:
         """Yield the parent directories that --parents keeps; symlinks become directories."""
-        depth = len(self.above) - 1
-        for index, path in enumerate(self.above[:-1]):
+        depth = len(self.parents) - 1
+        for index, path in enumerate(self.parents[:-1]):
             directory = "/".join(self.path.split("/")[: index - depth])
             entry = self.tree.find(directory)
             is_directory = entry is not None and entry.kind is TarKind.DIRECTORY
@@ -135,9 +135,9 @@ def select_with_parents(
     start = max(len(split_clean(stripped)), 1) if stripped else 0
     selections = []
     for selection in select(tree, source, keyword=keyword, from_context=from_context):
-        parts = selection.called.split("/")[start:]
-        above = tuple("/".join(parts[: length + 1]) for length in range(len(parts)))
-        selections.append(replace(selection, above=above) if any(parts) else selection)
+        parts = selection.written_path.split("/")[start:]
+        parents = tuple("/".join(parts[: length + 1]) for length in range(len(parts)))
+        selections.append(replace(selection, parents=parents) if any(parts) else selection)
     return selections
 
 
@@ -174,7 +174,9 @@ def _select_path(tree: FileTree, path: str) -> SelectedSource | None:
     resolved = resolve(tree, path)
     if resolved is None:
         return None
-    return SelectedSource(tree, resolved.path, path.rpartition("/")[2], resolved.entry, called=path)
+    return SelectedSource(
+        tree, resolved.path, path.rpartition("/")[2], resolved.entry, written_path=path
+    )
 
 
 def _match_parts(tree: FileTree, directory: str, parts: list[str]) -> Iterator[str]:
@@ -240,7 +242,7 @@ def _hash_source(selected: SelectedSource, files: dict[str, str]) -> str:
         source_hash = files[selected.path] = _hash_entry(tree, selected.name, selected.entry)
         return f"file:{source_hash}"
     memo = tree.memo if isinstance(tree, ContextTree) and not selected.is_filtered else {}
-    key = (selected.path, selected.above)
+    key = (selected.path, selected.parents)
     if key not in memo:
         memo[key] = _hash_directory(selected)
     source_hash, cached_files = memo[key]

@@ -39,7 +39,7 @@ class FileTree(Protocol):
         ...
 
 
-class LinkLoop(InvalidArgument):
+class SymlinkLoop(InvalidArgument):
     def __init__(self, path: str) -> None:
         super().__init__(f"too many links: {path}")
 
@@ -52,7 +52,7 @@ class ResolvedEntry(Struct, frozen=True):
 
 
 def resolve(tree: FileTree, path: str) -> ResolvedEntry | None:
-    """Resolve all symlinks in `path` within the tree; None if missing. Raises LinkLoop."""
+    """Resolve all symlinks in `path` within the tree; None if missing. Raises SymlinkLoop."""
     resolved: list[str] = []
     rest = path.split("/")[::-1]
     links = 0
@@ -72,7 +72,7 @@ def resolve(tree: FileTree, path: str) -> ResolvedEntry | None:
             continue
         links += 1
         if links > _MAX_SYMLINKS:
-            raise LinkLoop(path)
+            raise SymlinkLoop(path)
         if entry.link.startswith("/"):
             resolved.clear()
         rest.extend(entry.link.split("/")[::-1])

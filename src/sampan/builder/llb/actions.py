@@ -14,13 +14,13 @@ from msgspec import field
 from sampan.builder.graph import Vertex
 from sampan.builder.llb.files import PlannedAction
 from sampan.builder.llb.programs import BadDefinition
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.wire.buildkit.llb import FileAction
 
 VertexFactory = Callable[[Sequence[PlannedAction], Sequence[Vertex], str], Vertex]
 
 
-class ActionLowering(Collaborator):
+class ActionLowering(BaseComponent):
     """Turns file actions into vertices.
 
     `as_state` converts an input to a base image; `make_vertex` returns one vertex for a chain of

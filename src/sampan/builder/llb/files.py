@@ -26,7 +26,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
 from sampan.wire.buildkit.llb import (
     CopyAction,
@@ -50,11 +50,11 @@ class MissingDirectory(InvalidArgument):
 class PlannedAction(Struct, frozen=True):
     """A file action; `source` is the index of the vertex input that a copy reads, 0 for none."""
 
-    wanted: FileAction
+    spec: FileAction
     source: int = 0
 
 
-class LlbFileOp(Collaborator):
+class LlbFileOp(BaseComponent):
     """Applies file actions to its first input."""
 
     actions: Sequence[PlannedAction]
@@ -66,16 +66,16 @@ class LlbFileOp(Collaborator):
         parts = []
         for action in self.actions:
             content_hash = ""
-            if action.wanted.copy is not None:
+            if action.spec.copy is not None:
                 async with self.tools.workspaces.open_tree(inputs[action.source]) as tree:
-                    selections = await self.tools.workers.run(_select, tree, action.wanted.copy)
+                    selections = await self.tools.workers.run(_select, tree, action.spec.copy)
                     content_hash = (
                         await self.tools.workers.run(hash_selection, selections)
                         if selections
                         else ""
                     )
             parts.append(
-                [encode(replace(action.wanted, input=0, secondaryInput=0)).hex(), content_hash]
+                [encode(replace(action.spec, input=0, secondaryInput=0)).hex(), content_hash]
             )
         return make_cache_key("llb-files", inputs[0].identity, *parts)
 
@@ -87,10 +87,10 @@ class LlbFileOp(Collaborator):
             work = await stack.enter_async_context(self.tools.workspaces.writable(state))
             for action in self.actions:
                 tree = None
-                if action.wanted.copy is not None:
+                if action.spec.copy is not None:
                     opened = self.tools.workspaces.open_tree(inputs[action.source])
                     tree = await stack.enter_async_context(opened)
-                await self.tools.workers.run(_apply_action, work.path, action.wanted, tree)
+                await self.tools.workers.run(_apply_action, work.path, action.spec, tree)
             layer = await work.commit()
             return await self.tools.commit(state, layer, self.record)
 
@@ -124,7 +124,7 @@ def _select_literal(tree: FileTree, path: str) -> SelectedSource:
     if resolved is None:
         raise InvalidArgument(f"lstat {path}: no such file or directory")
     name = path.rstrip("/").rpartition("/")[2]
-    return SelectedSource(tree, resolved.path, name, resolved.entry, called=path.strip("/"))
+    return SelectedSource(tree, resolved.path, name, resolved.entry, written_path=path.strip("/"))
 
 
 def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None:
@@ -200,7 +200,7 @@ def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
     destination = copy.dest or "/"
     if not copy.dirCopyContents and (copy.dest.endswith("/") or target.is_dir()):
         selections = [
-            replace(selection, above=(selection.name,))
+            replace(selection, parents=(selection.name,))
             if _is_non_root_directory(selection)
             else selection
             for selection in selections
@@ -209,7 +209,7 @@ def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
         not copy.dirCopyContents and len(selections) == 1 and _is_non_root_directory(selections[0])
     ):
         # the directory itself gets the new name
-        selections = [replace(selections[0], above=(target.name,))]
+        selections = [replace(selections[0], parents=(target.name,))]
         destination = f"/{target.parent.relative_to(root)}/"
     mode = copy.modeStr or (f"{copy.mode & 0o7777:o}" if copy.mode >= 0 else "")
     rules = CopyRules(
@@ -219,9 +219,9 @@ def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
         chmod=parse_mode(mode) if mode else None,
         keep_owner=True,
         unpack=copy.attemptUnpack,
-        replaces=copy.alwaysReplace,
+        always_replace=copy.alwaysReplace,
         mtime_ns=copy.timestamp if copy.timestamp > 0 else None,
-        folder_mode=copy.mode & 0o777 if copy.mode >= 0 and not copy.modeStr else 0o755,
+        parent_mode=copy.mode & 0o777 if copy.mode >= 0 and not copy.modeStr else 0o755,
     )
     copy_selected(root, selections, rules)
 

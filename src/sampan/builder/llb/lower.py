@@ -38,7 +38,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit, StepStarted
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import Unsupported
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageRunConfig
 from sampan.oci.platform import Platform, normalize_platform
@@ -70,11 +70,11 @@ class _PendingOp(Struct, frozen=True):
 
     op: LlbOp
     inputs: Sequence[Vertex]
-    asked: frozenset[int]
-    told: OpDescription
+    used_outputs: frozenset[int]
+    description: OpDescription
 
 
-class LlbLowering(Collaborator, kw_only=True):
+class LlbLowering(BaseComponent, kw_only=True):
     """Converts an LLB definition to vertices; `contexts` provides non-image sources."""
 
     tools: StepTools
@@ -127,7 +127,11 @@ class LlbLowering(Collaborator, kw_only=True):
         op = pending.op
         inputs = pending.inputs
         if op.source is not None:
-            return {0: self._lower_source(op.source, parse_llb_platform(op.platform), pending.told)}
+            return {
+                0: self._lower_source(
+                    op.source, parse_llb_platform(op.platform), pending.description
+                )
+            }
         if op.exec is not None:
             return self._lower_exec(pending)
         if op.file is not None:
@@ -136,14 +140,14 @@ class LlbLowering(Collaborator, kw_only=True):
                 inputs,
                 scratch=self._make_scratch(),
                 as_state=self._as_state,
-                make_vertex=partial(self._make_file_vertex, pending.told),
+                make_vertex=partial(self._make_file_vertex, pending.description),
             ).lower_outputs()
         if op.merge is not None:
             states = [self._as_state(inputs[merged.input]) for merged in op.merge.inputs]
             merge = LlbMergeOp(self._make_record("merge"), self.tools)
-            return {0: self._make_vertex(merge, states, "merge", pending.told)}
+            return {0: self._make_vertex(merge, states, "merge", pending.description)}
         if op.diff is not None:
-            return {0: self._lower_diff(op.diff, inputs, pending.told)}
+            return {0: self._lower_diff(op.diff, inputs, pending.description)}
         if op.passthrough is not None:
             return self._lower_passthrough(unpack_integers(op.passthrough.outputs), inputs)
         raise Unsupported("this operation of LLB is not supported")
@@ -168,7 +172,7 @@ class LlbLowering(Collaborator, kw_only=True):
         """Return a vertex for each requested result of a program; the first shows its progress."""
         exec_op = pending.op.exec
         assert exec_op is not None
-        program = plan_program(exec_op, self.tools, pending.asked)
+        program = plan_program(exec_op, self.tools, pending.used_outputs)
         root = find_root(exec_op.mounts)
         base = (
             self._make_scratch() if root.input < 0 else self._as_state(pending.inputs[root.input])
@@ -181,15 +185,15 @@ class LlbLowering(Collaborator, kw_only=True):
         step = RunOp(program, self._make_record(*program.argv), self.tools)
         shared = SharedRun(step)
         outputs: Outputs = {}
-        label = self._make_label(f"RUN {' '.join(program.argv)}", pending.told)
-        for output in sorted(pending.asked):
+        label = self._make_label(f"RUN {' '.join(program.argv)}", pending.description)
+        for output in sorted(pending.used_outputs):
             result = ProgramResult(shared, ROOT_OUTPUT if output == root.output else output)
             outputs[output] = Vertex(
                 result,
                 (base, *sources),
                 None if outputs else label,
                 shows_result=not outputs,
-                use_cache=pending.told.use_cache,
+                use_cache=pending.description.use_cache,
             )
         return outputs
 
@@ -275,10 +279,10 @@ class LlbLowering(Collaborator, kw_only=True):
 class ForwardInputOp(Uncached, Struct, frozen=True):
     """An Operation that returns its input at `index`, once all inputs are solved."""
 
-    place: int
+    index: int
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        return inputs[self.place]
+        return inputs[self.index]
 
 
 def _describe_op(definition: Definition, digest: str) -> OpDescription:

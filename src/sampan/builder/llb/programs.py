@@ -27,7 +27,7 @@ from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
 from sampan.builder.step_mounts import PlannedMount
 from sampan.errors import InvalidArgument
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount, ExecOp, MountType, SecretMountOptions
 from sampan.wire.buildkit.protobuf import unpack_integers
 from sampan.wire.containers import Ulimit
@@ -41,7 +41,7 @@ class BadDefinition(InvalidArgument):
         super().__init__(f"invalid LLB definition: {reason}")
 
 
-class SharedRun(Collaborator):
+class SharedRun(BaseComponent):
     """Runs a program once for all its results."""
 
     op: RunOp
@@ -70,14 +70,14 @@ class SharedRun(Collaborator):
             return self._results
 
 
-class ProgramResult(Collaborator):
+class ProgramResult(BaseComponent):
     """An Operation for one output of a shared run.
 
     `output_index` is ROOT_OUTPUT or a mount's output.
     """
 
     shared: SharedRun
-    number: int
+    output_index: int
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Return the cache key of this output of the program: its root or a mount.
@@ -85,19 +85,21 @@ class ProgramResult(Collaborator):
         The root has the program's key. A mount's key also covers its previous state and its index.
         """
         key = await self.shared.key(inputs)
-        if key is None or self.number == ROOT_OUTPUT:
+        if key is None or self.output_index == ROOT_OUTPUT:
             return key
-        return make_cache_key("exec-mount", self._get_mount_base(inputs), key.digest, self.number)
+        return make_cache_key(
+            "exec-mount", self._get_mount_base(inputs), key.digest, self.output_index
+        )
 
     def _get_mount_base(self, inputs: Sequence[VertexResult]) -> str:
         """Return the identity of the state that was in the mount before the program ran."""
         mounts = self.shared.op.program.mounts
-        source = next(mount.source for mount in mounts if mount.output == self.number)
+        source = next(mount.source for mount in mounts if mount.output == self.output_index)
         return inputs[source].identity if source else ""
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Run the shared program if it hasn't run yet, and return this output's state."""
-        return (await self.shared.run_once(inputs, emit))[self.number]
+        return (await self.shared.run_once(inputs, emit))[self.output_index]
 
 
 def find_root(mounts: Sequence[ExecMount]) -> ExecMount:
@@ -112,7 +114,7 @@ def plan_program(exec_op: ExecOp, tools: StepTools, used_outputs: frozenset[int]
     """Convert an exec operation; `used_outputs` are the outputs that others use.
 
     PATH gets a default, and secret environment variables become secret mounts. Raises BadDefinition
-    without arguments or a root, and NotEntitled.
+    without arguments or a root, and EntitlementNotGranted.
     """
     meta = exec_op.meta
     if meta is None or not meta.args:
@@ -143,8 +145,8 @@ def plan_program(exec_op: ExecOp, tools: StepTools, used_outputs: frozenset[int]
         keyed_hostname=meta.hostname,
         network=network,
         mounts=tuple(mounts),
-        own=overrides,
-        keyed_own=key_fields,
+        overrides=overrides,
+        keyed_overrides=key_fields,
         exit_codes=frozenset(unpack_integers(meta.validExitCodes)) or frozenset({0}),
     )
 

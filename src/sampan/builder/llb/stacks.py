@@ -17,12 +17,12 @@ from sampan.builder.llb.difference import TreeDifference, has_opaque_directory
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult, require_state
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci.digest import ChainId, compute_chain_ids
 from sampan.oci.image_config import History
 
 
-class LayerStacker(Collaborator):
+class LayerStacker(BaseComponent):
     """Makes images of existing layers, for merges and differences."""
 
     record: StepRecord
@@ -87,7 +87,7 @@ class LayerStacker(Collaborator):
         if new_layer is None:
             return None
         history_entry = (
-            layer.told if layer is not None else History(created_by=self.record.command[0])
+            layer.history if layer is not None else History(created_by=self.record.command[0])
         )
         return ImageLayer(new_layer.diff_id, new_layer.blob, history_entry)
 

@@ -31,7 +31,7 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
     origin = [f"--from={instruction.from_stage}"] if instruction.from_stage else []
     plan = CopyPlan(
         keyword=instruction.keyword,
-        wanted=CopySources(
+        request=CopySources(
             sources=tuple(
                 lowering.expand(name) for name in instruction.sources if name not in inline_names
             ),
@@ -48,7 +48,7 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
         parents=instruction.parents,
         excludes=tuple(lowering.expand(pattern) for pattern in instruction.excludes),
         linked=instruction.link,
-        note=history_prefix,
+        history_prefix=history_prefix,
         written_sources=redact_credentials(" ".join([*origin, *instruction.sources])),
     )
     op = CopyOp(plan, lowering.make_record(*lowering.shell), lowering.tools)

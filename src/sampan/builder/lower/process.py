@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lexer import Heredoc
 from sampan.builder.dockerfile.run_mounts import MountKind, resolve_mount
-from sampan.builder.entitlements import DEVICE, NotEntitled, check_step
+from sampan.builder.entitlements import DEVICE, EntitlementNotGranted, check_step
 from sampan.builder.executor import StepOverrides
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.stage import (
@@ -30,8 +30,8 @@ def lower_run(
 ) -> None:
     """Add a RUN step to the stage; `resolve_source` finds the sources of its mounts.
 
-    The history entry begins with the build arguments, as `|N name=value ...`. Raises NotEntitled,
-    Unsupported, and InvalidArgument for an invalid mount or no command.
+    The history entry begins with the build arguments, as `|N name=value ...`. Raises
+    EntitlementNotGranted, Unsupported, and InvalidArgument for an invalid mount or no command.
     """
     insecure = _check_entitlements(lowering, instruction)
     mounts, sources = _plan_mounts(lowering, instruction, resolve_source)
@@ -52,11 +52,11 @@ def lower_run(
         user=lowering.config.User,
         network_mode=lowering.tools.network_mode,
         hostname=lowering.tools.hostname,
-        keyed_hostname=lowering.scope.globals.given.get(HOSTNAME_ARGUMENT) or "",
+        keyed_hostname=lowering.scope.globals.build_args.get(HOSTNAME_ARGUMENT) or "",
         network="" if instruction.network == "default" else instruction.network,
         mounts=mounts,
-        own=StepOverrides(privileged=True) if insecure else None,
-        keyed_own={"security": "insecure"} if insecure else {},
+        overrides=StepOverrides(privileged=True) if insecure else None,
+        keyed_overrides={"security": "insecure"} if insecure else {},
     )
     lowering.add_step(
         RunOp(program, lowering.make_record(*history_command), lowering.tools), *sources
@@ -66,8 +66,8 @@ def lower_run(
 def _check_entitlements(lowering: Lowering, instruction: kinds.RunInstruction) -> bool:
     """Check the step's entitlements, and return whether it is privileged.
 
-    `--network=host` needs none if the whole build uses the host network. Raises NotEntitled;
-    `--device` always fails, with Unsupported if it was granted.
+    `--network=host` needs none if the whole build uses the host network. Raises
+    EntitlementNotGranted; `--device` always fails, with Unsupported if it was granted.
     """
     tools = lowering.tools
     insecure = instruction.security == "insecure"
@@ -76,7 +76,7 @@ def _check_entitlements(lowering: Lowering, instruction: kinds.RunInstruction) -
     if instruction.devices:
         if any(entitlement.partition("=")[0] == DEVICE for entitlement in tools.entitlements):
             raise Unsupported("RUN --device is not supported by this engine")
-        raise NotEntitled(DEVICE)
+        raise EntitlementNotGranted(DEVICE)
     return insecure
 
 

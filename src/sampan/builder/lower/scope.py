@@ -50,7 +50,7 @@ def list_platform_arguments(target: Platform, build: Platform, stage: str) -> di
 class GlobalScope(Struct):
     """The arguments visible to FROM; `build_args` are the client's, with None for no value."""
 
-    given: Mapping[str, str | None]
+    build_args: Mapping[str, str | None]
     values: dict[str, str]
     escape: str
 
@@ -58,7 +58,7 @@ class GlobalScope(Struct):
         """Declare a global ARG's names, with the client's values or else their defaults."""
         for name, default in instruction.names:
             name = expand(name, self.values, self.escape)
-            value = self.given.get(name)
+            value = self.build_args.get(name)
             if value is None and default is not None:
                 value = expand(default, self.values, self.escape)
             if value is not None:
@@ -79,7 +79,7 @@ class StageScope(Struct):
     def declare(self, name: str, default: str | None) -> None:
         """Declare an ARG with the client's value, else its default, else the global value."""
         self.declared.add(name)
-        value = self.globals.given.get(name)
+        value = self.globals.build_args.get(name)
         if value is None:
             value = default if default is not None else self.globals.values.get(name)
         if value is not None:
@@ -93,7 +93,7 @@ class StageScope(Struct):
         """Return the proxy variables that the client gave and no ARG declares."""
         return {
             name: value
-            for name, value in self.globals.given.items()
+            for name, value in self.globals.build_args.items()
             if name in PROXY_VARIABLES and name not in self.declared and value is not None
         }
 

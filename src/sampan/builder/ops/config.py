@@ -15,11 +15,11 @@ from sampan.builder.progress import Emit
 from sampan.builder.results import VertexResult, require_state
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import random_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.beneath import make_dirs_beneath
 
 
-class ConfigOp(Collaborator):
+class ConfigOp(BaseComponent):
     """Stores an image with the configuration in `record`.
 
     A layer is added only to create missing components of `workdir`. As in BuildKit, they are owned
@@ -50,7 +50,7 @@ class ConfigOp(Collaborator):
             emit(progress.UserNotice(self.notice))
         # The classic builder makes a container even for these, and clients expect its lines.
         container_id = random_id()
-        emit(progress.Running(container_id))
+        emit(progress.StepContainerStarted(container_id))
         if self.workdir:
             async with tools.workspaces.writable(state) as work:
                 await tools.workers.run(
@@ -58,7 +58,7 @@ class ConfigOp(Collaborator):
                 )
                 layer = await work.commit()
         result = await tools.commit(state, layer, self.record)
-        emit(progress.RunEnded(container_id))
+        emit(progress.StepContainerRemoved(container_id))
         return result
 
 

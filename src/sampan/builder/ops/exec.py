@@ -27,7 +27,7 @@ from sampan.builder.step_mounts import PlannedMount, ReadyMounts, find_source
 from sampan.builder.workspace import Workspace, make_snapshot_key
 from sampan.errors import Internal, InvalidArgument
 from sampan.lib.ids import random_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.beneath import make_dirs_beneath
 from sampan.runtime.emulation import explain_unrunnable
 from sampan.store.snapshots import SnapshotKey
@@ -53,8 +53,8 @@ class Program(Struct, frozen=True, kw_only=True):
     network: str = ""  # per-step override: "none" or "host"
     mounts: tuple[PlannedMount, ...] = ()
     script: str = ""
-    own: StepOverrides | None = None
-    keyed_own: Mapping[str, object] = field(default_factory=dict)  # those in the cache key
+    overrides: StepOverrides | None = None
+    keyed_overrides: Mapping[str, object] = field(default_factory=dict)  # those in the cache key
     exit_codes: frozenset[int] = frozenset({0})  # codes that count as success
 
 
@@ -69,7 +69,7 @@ class FailedStep(Struct, frozen=True):
     inputs: tuple[VertexResult, ...]
     root: SnapshotKey
     files: Mapping[int, SnapshotKey]
-    written: Mapping[int, tuple[ImageState, SnapshotKey]]
+    writable_mounts: Mapping[int, tuple[ImageState, SnapshotKey]]
 
 
 class RunFailed(Internal):
@@ -87,7 +87,7 @@ class RunFailed(Internal):
         self.failed_step = failed_step
 
 
-class RunOp(Collaborator):
+class RunOp(BaseComponent):
     program: Program
     record: StepRecord
     tools: StepTools
@@ -105,7 +105,7 @@ class RunOp(Collaborator):
             extra["step_network"] = program.network
         if program.keyed_hostname:
             extra["hostname"] = program.keyed_hostname
-        extra |= program.keyed_own
+        extra |= program.keyed_overrides
         if program.exit_codes != {0}:
             extra["exit_codes"] = sorted(program.exit_codes)
         key = make_cache_key(
@@ -161,7 +161,7 @@ class RunOp(Collaborator):
         """
         state = require_state(inputs[0])
         container_id = random_id()
-        emit(progress.Running(container_id))
+        emit(progress.StepContainerStarted(container_id))
         program = self.program
         async with (
             self.tools.step_mounts.prepare(program.mounts, inputs) as ready,
@@ -177,7 +177,7 @@ class RunOp(Collaborator):
                 mounts=(*ready.mounts, *await self.tools.workers.run(self._write_script)),
                 network=program.network,
                 hostname=program.hostname,
-                own=program.own,
+                overrides=program.overrides,
             )
             await self.tools.workers.run(_make_volumes, work, self.record.config.Volumes or {})
             await self.tools.workers.run(make_mount_points, work, step.mounts)
@@ -189,12 +189,12 @@ class RunOp(Collaborator):
             results = {
                 ROOT_OUTPUT: await self.tools.commit(state, await work.commit(), self.record)
             }
-            for output, workspace in ready.kept.items():
+            for output, workspace in ready.outputs.items():
                 layer = await workspace.commit()
                 results[output] = workspace.state
                 if layer is not None or workspace.state.image is None:
                     results[output] = await self.tools.commit(workspace.state, layer, self.record)
-        emit(progress.RunEnded(container_id))
+        emit(progress.StepContainerRemoved(container_id))
         return results
 
     async def _preserve_snapshots(
@@ -212,8 +212,8 @@ class RunOp(Collaborator):
         written = {}
         for index, planned in enumerate(self.program.mounts):
             source = source_by_target.get(planned.mount.target)
-            if planned.mount.target in ready.written:
-                workspace = ready.written[planned.mount.target]
+            if planned.mount.target in ready.writable_binds:
+                workspace = ready.writable_binds[planned.mount.target]
                 keep(workspace.key)
                 await self.tools.workers.run(workspace.detach)
                 written[index] = workspace.state, workspace.key

@@ -40,7 +40,7 @@ class CopyPlan(Struct, frozen=True, kw_only=True):
     """
 
     keyword: str
-    wanted: CopySources
+    request: CopySources
     destination: str
     chown: str
     chmod: str
@@ -49,7 +49,7 @@ class CopyPlan(Struct, frozen=True, kw_only=True):
     parents: bool
     excludes: tuple[str, ...]
     linked: bool
-    note: str
+    history_prefix: str
     written_sources: str
 
 
@@ -60,7 +60,7 @@ class CopyOp:
         self._plan = plan
         self._record = record
         self.tools = tools
-        self._fetched = FetchedSources(plan.wanted, tools.downloader, tools.workers)
+        self._fetched = FetchedSources(plan.request, tools.downloader, tools.workers)
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Fetch and hash the sources, and compute the step's cache key and layer key.
@@ -75,11 +75,13 @@ class CopyOp:
             )
             files: dict[str, str] = {}
             content_hash = await self.tools.workers.run(hash_selection, selected, files)
-        text = f"#(nop) {plan.note}{content_hash} in {plan.destination} "
+        text = f"#(nop) {plan.history_prefix}{content_hash} in {plan.destination} "
         shell = self._record.command
         keyed_record = replace(self._record, command=(*shell, text))
         # Source names are not in the key, so renaming a stage doesn't invalidate the cache.
-        history_text = f"{plan.note}{plan.written_sources} {plan.destination} # {content_hash}"
+        history_text = (
+            f"{plan.history_prefix}{plan.written_sources} {plan.destination} # {content_hash}"
+        )
         self._record = replace(self._record, command=(*shell, f"#(nop) {history_text}"))
         key = make_cache_key(
             "file",
@@ -91,7 +93,7 @@ class CopyOp:
             **msgspec.to_builtins(keyed_record),
         )
         if not plan.linked and " /" not in plan.destination:  # fully described by history
-            is_described = plan.unpack is None or not plan.wanted.is_add
+            is_described = plan.unpack is None or not plan.request.is_add
             key = replace(key, record=self._record) if is_described else key
         layer_key = make_cache_key(
             "layer",
@@ -102,7 +104,7 @@ class CopyOp:
             from_context=isinstance(inputs[1], SourceFiles),
             epoch_ns=self._record.epoch_ns,
         )
-        return replace(key, apart=layer_key.digest)
+        return replace(key, layer_key=layer_key.digest)
 
     async def apply_layer(self, inputs: Sequence[VertexResult], layer: LocalLayer) -> VertexResult:
         """Commit a cached layer on top of the first input instead of copying again."""

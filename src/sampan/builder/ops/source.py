@@ -10,7 +10,7 @@ from sampan.builder.graph import Uncached
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci.platform import Platform
 from sampan.store.image_records import Image
 
@@ -28,12 +28,12 @@ class BaseImages(Protocol):
         ...
 
 
-class BadFrom(InvalidArgument):
+class InvalidFromFlag(InvalidArgument):
     def __init__(self, value: str, reason: str) -> None:
         super().__init__(f"invalid from flag value {value}: {reason}")
 
 
-class ImageSource(Uncached, Collaborator):
+class ImageSource(Uncached, BaseComponent):
     """Resolves an image; `platform=None` accepts any local platform."""
 
     images: BaseImages
@@ -45,7 +45,7 @@ class ImageSource(Uncached, Collaborator):
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Resolve the image, pulling it if needed, and return it as a state.
 
-        With `is_from_flag`, a failure is raised as BadFrom.
+        With `is_from_flag`, a failure is raised as InvalidFromFlag.
         """
         try:
             image = await self.images.resolve(
@@ -53,12 +53,12 @@ class ImageSource(Uncached, Collaborator):
             )
         except SampanError as error:
             if self.is_from_flag:
-                raise BadFrom(self.reference, error.message) from error
+                raise InvalidFromFlag(self.reference, error.message) from error
             raise
         return ImageState(image)
 
 
-class ExistingState(Uncached, Collaborator):
+class ExistingState(Uncached, BaseComponent):
     """Returns a state that exists already, or else the empty one of FROM scratch."""
 
     state: ImageState = field(default_factory=ImageState)

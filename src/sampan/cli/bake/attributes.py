@@ -4,7 +4,7 @@ from fnmatch import fnmatchcase
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_list, to_object, to_text
 from sampan.cli.building.fields import parse_pairs
-from sampan.cli.hints import Any, Callable, Iterable, Mapping
+from sampan.cli.type_hints import Any, Callable, Iterable, Mapping
 from sampan.errors import InvalidArgument, NotFound
 
 Target = dict[str, Any]

@@ -25,7 +25,7 @@ from sampan.cli.bake.functions import SPECIAL_FORMS, call_builtin
 from sampan.cli.bake.hcl import HclBlock, HclParser, parse_template
 from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
 from sampan.cli.building.fields import split_fields
-from sampan.cli.hints import Any, Callable, Mapping, Sequence
+from sampan.cli.type_hints import Any, Callable, Mapping, Sequence
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import NotJson, decode
 

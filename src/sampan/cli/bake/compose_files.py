@@ -4,7 +4,7 @@ import os
 
 from sampan.cli.bake.attributes import LIST_ATTRIBUTES
 from sampan.cli.commands.compose.builds.bakefile import format_bake_file
-from sampan.cli.hints import Any, Mapping
+from sampan.cli.type_hints import Any, Mapping
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.attributes import BuildSection
 from sampan.lib.jsontext import decode

@@ -12,7 +12,7 @@ from sampan.cli.bake.values import (
     to_set,
     to_text,
 )
-from sampan.cli.hints import Any, Callable, Mapping, Sequence
+from sampan.cli.type_hints import Any, Callable, Mapping, Sequence
 
 Converter = Callable[[object], Any]
 

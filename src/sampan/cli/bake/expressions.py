@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_list, to_number, to_text
 
-Wanted = TypeVar("Wanted", list[object], dict[str, object])
+CollectionT = TypeVar("CollectionT", list[object], dict[str, object])
 
 
 class Scope(Protocol):
@@ -77,8 +77,8 @@ def translate_recursion_error() -> Iterator[None]:
 
 
 def evaluate_collection(
-    attributes: Mapping[str, Expression], name: str, scope: Scope, kind: type[Wanted]
-) -> Wanted:
+    attributes: Mapping[str, Expression], name: str, scope: Scope, kind: type[CollectionT]
+) -> CollectionT:
     """Evaluate an attribute that must be a list or an object, as `kind` says. Raises BadHcl."""
     value = attributes[name](scope) if name in attributes else None
     if not isinstance(value, kind):

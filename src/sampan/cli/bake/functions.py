@@ -30,7 +30,7 @@ from sampan.cli.bake.values import (
 )
 from sampan.cli.bake.versions import satisfies_constraint
 from sampan.cli.bcrypt import hash_password
-from sampan.cli.hints import Any, Callable, Sequence
+from sampan.cli.type_hints import Any, Callable, Sequence
 from sampan.lib.jsontext import decode, encode
 
 _ARGUMENT_CONVERTERS: dict[str, Callable[[object], Any]] = {
@@ -307,11 +307,11 @@ def call_builtin(name: str, arguments: Sequence[object]) -> object:
     return to_number(result) if isinstance(result, float) else result
 
 
-def _try(scope: Scope, *choices: Expression) -> object:
+def _try(scope: Scope, *expressions: Expression) -> object:
     """Return the value of the first expression that can be evaluated. Raises BadHcl."""
-    for choice in choices:
+    for expression in expressions:
         try:
-            return choice(scope)
+            return expression(scope)
         except BadHcl as error:
             failure = error
     raise BadHcl(f"no argument of try has a value: {failure.message}")

@@ -22,7 +22,7 @@ from sampan.cli.bake.expressions import (
 )
 from sampan.cli.bake.tokens import HclTokenizer
 from sampan.cli.bake.values import to_boolean, to_number, to_text
-from sampan.cli.hints import Callable
+from sampan.cli.type_hints import Callable
 
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
 _KEYWORD_CONSTANTS = {"true": True, "false": False, "null": None}
@@ -350,10 +350,10 @@ class HclParser(HclTokenizer):
         """Read the end of `${..}` or `%{..word}`; after `~}`, skip white space."""
         if keyword and self._advance() != keyword:
             raise self._make_error(f"expected {keyword!r}")
-        trims = self._accept("~")
+        should_trim = self._accept("~")
         if self._lexeme != "}":
             raise self._make_error(f"expected '}}' instead of {self._lexeme or 'the end'!r}")
-        while trims and self._text[self._offset : self._offset + 1].isspace():
+        while should_trim and self._text[self._offset : self._offset + 1].isspace():
             self._offset += 1
 
     def _read_escape(self) -> str:

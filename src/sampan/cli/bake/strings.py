@@ -3,7 +3,7 @@
 import re
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.lib.jsontext import encode
 
 # RE2's POSIX character classes, which Python's `re` does not support.

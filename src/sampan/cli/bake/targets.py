@@ -6,7 +6,7 @@ from posixpath import normpath
 
 from sampan.cli.bake.attributes import ATTRIBUTE_READERS
 from sampan.cli.building.sources import REMOTE_PREFIXES
-from sampan.cli.hints import Any, Mapping
+from sampan.cli.type_hints import Any, Mapping
 from sampan.errors import InvalidArgument
 
 CWD_PREFIX = "cwd://"  # prefix of a local path, regardless of the bake file's location

@@ -4,7 +4,7 @@ A value is a string, a number, a boolean, a list, an object (a dict) or null (No
 represented as lists, maps as objects, and sets as sorted lists without duplicates.
 """
 
-from sampan.cli.hints import Any, Iterable
+from sampan.cli.type_hints import Any, Iterable
 from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS
 

@@ -14,7 +14,7 @@ import time
 from contextlib import ExitStack, contextmanager
 
 from sampan.cli.command import Exit
-from sampan.cli.hints import Iterator, Mapping
+from sampan.cli.type_hints import Iterator, Mapping
 
 _START_TIMEOUT_S = 5.0
 _SUCCESS_REPLY = b"\0\0\0\1\6"

@@ -11,7 +11,7 @@ import json
 import sys
 
 from sampan.cli.building.fields import split_fields
-from sampan.cli.hints import Mapping
+from sampan.cli.type_hints import Mapping
 from sampan.lib.text.flags import VALUE_PARSERS, Flags
 
 _REQUEST_IDS = {
@@ -94,5 +94,5 @@ def _print_lint_warnings(response: Mapping[str, str]) -> None:
         sys.stdout.write(text + ("\n" if failed else "\n\n"))
     if not failed:
         subject = "1 warning has" if count == 1 else f"{count} warnings have"
-        verdict = f"{subject} been found!" if count else "no warnings found."
-        sys.stdout.write(f"Check complete, {verdict}\n")
+        summary = f"{subject} been found!" if count else "no warnings found."
+        sys.stdout.write(f"Check complete, {summary}\n")

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import TypeVar
 
-    Read = TypeVar("Read")
+    ResultT = TypeVar("ResultT")
 
 ANNOTATION_TYPES = ("manifest", "index", "manifest-descriptor", "index-descriptor")
 MAX_SECRET_BYTES = 500 << 10  # BuildKit's maximum secret size
@@ -184,10 +184,10 @@ def parse_agent(text: str, environment: Mapping[str, str]) -> tuple[str, list[st
     return identifier, agent_paths
 
 
-def wrap_flag_parser(flag: str, parse: Callable[[str], Read]) -> Callable[[str], Read]:
+def wrap_flag_parser(flag: str, parse: Callable[[str], ResultT]) -> Callable[[str], ResultT]:
     """Wrap `parse` so that its ValueError becomes an Exit with a message about `flag`."""
 
-    def wrapper(text: str) -> Read:
+    def wrapper(text: str) -> ResultT:
         try:
             return parse(text)
         except ValueError as error:

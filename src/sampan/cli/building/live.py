@@ -14,7 +14,7 @@ import time
 import unicodedata
 
 from sampan.cli.building.trace import Trace, TracedLine, TracedStep, format_status
-from sampan.cli.hints import TextIO
+from sampan.cli.type_hints import TextIO
 from sampan.wire.buildkit.control import StatusResponse
 
 MAX_LOG_LINES = 6

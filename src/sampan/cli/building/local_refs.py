@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from sampan.cli.building.sources import REMOTE_PREFIXES
 from sampan.cli.context import Context
-from sampan.cli.hints import Mapping
+from sampan.cli.type_hints import Mapping
 from sampan.lib.jsontext import NotJson, decode, encode
 
 BUILDER_NODE = "default/default"  # the builder and its node: the engine itself

@@ -11,7 +11,7 @@ Steps run concurrently, but only one is shown at a time: until it finishes, or f
 import time
 
 from sampan.cli.building.trace import Trace, TracedLine, TracedStep, format_status
-from sampan.cli.hints import TextIO
+from sampan.cli.type_hints import TextIO
 from sampan.wire.buildkit.control import StatusResponse
 
 STEP_SWITCH_DELAY_S = 5.0

@@ -5,7 +5,7 @@ import json
 import time
 
 from sampan.cli.building.trace import TracedLine
-from sampan.cli.hints import Any, TextIO
+from sampan.cli.type_hints import Any, TextIO
 from sampan.wire.buildkit.common import Position, Timestamp
 from sampan.wire.buildkit.control import StatusResponse, VertexWarning
 

@@ -76,7 +76,7 @@ def _make_target(output: OutputFlag) -> ExportTarget:
         output.dest,
         is_file=output.kind in _ARCHIVE_EXPORTERS and not is_layout,
         is_layout=is_layout,
-        clears=output.attributes.get("mode") == "delete",
+        deletes_others=output.attributes.get("mode") == "delete",
     )
 
 

@@ -29,8 +29,8 @@ from sampan.cli.building.trace import Trace, TracedLine
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.credentials import get_auth
-from sampan.cli.hints import Mapping
 from sampan.cli.references import DOCKER_HUB_AUTH_KEY
+from sampan.cli.type_hints import Mapping
 from sampan.client.buildkit.layout import write_cache_index, write_index
 from sampan.client.buildkit.results import FileSink
 from sampan.client.buildkit.session import SessionResources
@@ -121,7 +121,7 @@ def run(context: Context, flags: Flags, source: str) -> int:
         parse_secret = fields.wrap_flag_parser(
             "secret", lambda text: fields.parse_secret(text, context.environment)
         )
-        offer = SessionResources(
+        resources = SessionResources(
             directories=sources.directories,
             caches=sources.caches,
             outputs=list_export_targets(outputs),
@@ -134,10 +134,12 @@ def run(context: Context, flags: Flags, source: str) -> int:
         )
         if not request.Internal:
             save_local_paths(context, reference, source, flags.get_text("file"))
-        response = _solve_and_show(context, replace(request, Ref=reference), offer, trace, display)
+        response = _solve_and_show(
+            context, replace(request, Ref=reference), resources, trace, display
+        )
     if call := find_call(flags):
         return print_call_result(call, response)
-    _write_indexes(request, offer, response)
+    _write_indexes(request, resources, response)
     _print_summary(flags, mode, trace)
     _write_results(
         context, flags, mode, {**response, "buildx.build.ref": f"{BUILDER_NODE}/{reference}"}
@@ -146,20 +148,20 @@ def run(context: Context, flags: Flags, source: str) -> int:
 
 
 def _write_indexes(
-    request: SolveRequest, offer: SessionResources, response: Mapping[str, str]
+    request: SolveRequest, resources: SessionResources, response: Mapping[str, str]
 ) -> None:
     """Write index.json of the directories that the engine has filled with blobs.
 
     These are the `tar=false` outputs and the exported local caches.
     """
-    for target in offer.outputs.values():
+    for target in resources.outputs.values():
         if target.is_layout:
             write_index(target.path, response)
     for cache in request.Cache.Exports if request.Cache else ():
         name = cache.Attrs.get("dest", "")
         manifest = response.get(f"cache.manifest:{name}") or response.get("cache.manifest")
-        if manifest and name in offer.caches:
-            write_cache_index(offer.caches[name], cache.Attrs.get("tag", "latest"), manifest)
+        if manifest and name in resources.caches:
+            write_cache_index(resources.caches[name], cache.Attrs.get("tag", "latest"), manifest)
 
 
 def find_credentials(context: Context, host: str) -> tuple[str, str]:
@@ -174,7 +176,11 @@ def find_credentials(context: Context, host: str) -> tuple[str, str]:
 
 
 def _solve_and_show(
-    context: Context, request: SolveRequest, offer: SessionResources, trace: Trace, display: Display
+    context: Context,
+    request: SolveRequest,
+    resources: SessionResources,
+    trace: Trace,
+    display: Display,
 ) -> Mapping[str, str]:
     """Run the build with its display, and return the exporter response.
 
@@ -185,7 +191,7 @@ def _solve_and_show(
         display.update(update, trace.add(update))
 
     try:
-        response = solve(context.client, request, offer, on_status=on_status, tick=display.tick)
+        response = solve(context.client, request, resources, on_status=on_status, tick=display.tick)
     except CallFailed as error:
         display.finish()
         sys.stdout.flush()

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 
 from sampan.cli.archive import format_os_error, read_chunks
 from sampan.cli.command import Exit
-from sampan.cli.hints import Callable, Iterable, Iterator
+from sampan.cli.type_hints import Callable, Iterable, Iterator
 
 DEFAULT_DOCKERFILE = "Dockerfile"
 REMOTE_PREFIXES = ("http://", "https://", "git://", "git@", "github.com/")

@@ -24,7 +24,7 @@ import json
 
 from sampan.builder.dockerfile.excerpt import render_excerpt
 from sampan.cli.building.trace import Trace
-from sampan.cli.hints import Any, Iterator
+from sampan.cli.type_hints import Any, Iterator
 from sampan.wire.buildkit.common import Status
 from sampan.wire.buildkit.control import VertexWarning
 

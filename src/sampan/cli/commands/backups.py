@@ -9,9 +9,9 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_date, format_next_run, format_size, parse_seconds
 from sampan.cli.output import LIST_FORMAT, Columns, Listing, align_columns
+from sampan.cli.type_hints import Any
 from sampan.client.errors import ConnectFailed
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode

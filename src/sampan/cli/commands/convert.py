@@ -10,7 +10,7 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Callable
+from sampan.cli.type_hints import Callable
 from sampan.compose.convert.ecs import convert_to_ecs
 from sampan.compose.convert.kubernetes import convert_to_kubernetes
 from sampan.compose.convert.report import (

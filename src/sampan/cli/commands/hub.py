@@ -7,8 +7,8 @@ import sys
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.hints import Sequence
 from sampan.cli.output import Columns, Listing
+from sampan.cli.type_hints import Sequence
 from sampan.lib.text.flags import Flags
 
 _ALIASES = {"ls": "list", "rm": "remove"}  # accept the names that all other commands use

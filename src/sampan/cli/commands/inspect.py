@@ -2,9 +2,9 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any, Callable, Sequence
 from sampan.cli.output import TEMPLATE_STATUS, parse_template, unescape
 from sampan.cli.references import make_platform_query
+from sampan.cli.type_hints import Any, Callable, Sequence
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError

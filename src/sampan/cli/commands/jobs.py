@@ -160,9 +160,9 @@ def _make_document(value: Any) -> Any:
     }
 
 
-def _get_run(context: Context, method: str, choice: RunSelector) -> JobRun:
+def _get_run(context: Context, method: str, selector: RunSelector) -> JobRun:
     """Call a jobs method and return the run in its reply, or an empty JobRun."""
-    return call_jobs(context.client, method, choice, RunReply).run or JobRun()
+    return call_jobs(context.client, method, selector, RunReply).run or JobRun()
 
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
@@ -189,8 +189,8 @@ def run_wait(context: Context, flags: Flags, names: list[str]) -> int:
 
     --condition selects the state to wait for. The run's error, if any, goes to stderr.
     """
-    choice = RunSelector(names[0], flags.get_text("run") or "latest", flags.get_text("condition"))
-    run = _get_run(context, "Wait", choice)
+    selector = RunSelector(names[0], flags.get_text("run") or "latest", flags.get_text("condition"))
+    run = _get_run(context, "Wait", selector)
     if run.error:
         context.err(run.error + "\n")
     return jobs.choose_exit_status(run)

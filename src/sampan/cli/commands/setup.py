@@ -24,7 +24,7 @@ from sampan.client.transport import DEFAULT_HOST
 from sampan.lib import dependencies, xdg
 from sampan.lib.text.flags import Flag, Flags
 from sampan.setup import service
-from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
+from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_dependencies
 from sampan.setup.inspection import EngineLocations, inspect_host, inspect_rootless
 from sampan.setup.service import InitSystem
 
@@ -136,12 +136,12 @@ def _format_advice(findings: Sequence[Finding]) -> str:
     optional packages.
     """
 
-    lines = ["", _format_verdict(findings)]
+    lines = ["", _format_summary(findings)]
     for status in (FindingStatus.MISSING, FindingStatus.UNKNOWN, FindingStatus.OPTIONAL):
         lines += [
             f"  {finding.name} ({status}): {finding.remedy}"
             for finding in findings
-            if finding.status is status and finding.remedy and finding.need is None
+            if finding.status is status and finding.remedy and finding.dependency is None
         ]
     for status in (FindingStatus.MISSING, FindingStatus.OPTIONAL):
         if command := _make_install_command(findings, status):
@@ -149,7 +149,7 @@ def _format_advice(findings: Sequence[Finding]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _format_verdict(findings: Sequence[Finding]) -> str:
+def _format_summary(findings: Sequence[Finding]) -> str:
     """Return a summary: an engine can run, or which checks failed or were inconclusive."""
     if can_engine_run(findings):
         return "An engine runs here."
@@ -166,7 +166,7 @@ def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus)
     """Return the command that installs packages for the findings with these statuses."""
 
     return dependencies.make_install_command(
-        list_needs(findings, *statuses), dependencies.find_package_manager()
+        list_dependencies(findings, *statuses), dependencies.find_package_manager()
     )
 
 
@@ -180,7 +180,7 @@ def _install_packages(context: Context, flags: Flags, findings: Sequence[Finding
     statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.get_bool("all") else [])]
     command = _make_install_command(findings, *statuses)
     if not command:
-        _print_nothing_to_install(context, list_needs(findings, *statuses))
+        _print_nothing_to_install(context, list_dependencies(findings, *statuses))
         return False
     _require_root("--install")
     if not flags.get_bool("yes") and not context.confirm(f"This will run: {' '.join(command)}"):
@@ -193,7 +193,7 @@ def _print_nothing_to_install(
     context: Context, requirements: Sequence[dependencies.HostDependency]
 ) -> None:
     """Print why nothing is installed: no package is missing, or none is known."""
-    names = ", ".join(need.name for need in requirements)
+    names = ", ".join(requirement.name for requirement in requirements)
     context.err(
         f"No package of this distribution is known for: {names}\n"
         if names

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Callable
 from sampan.cli.human import format_size
+from sampan.cli.type_hints import Callable
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.lib.text.flags import Flags
@@ -97,7 +97,7 @@ def _make_clients(context: Context, flags: Flags) -> tuple[Client, Client]:
     for client in (docker, sampan_client):
         if not client.endpoint.path:
             raise Exit(1, f"{client.endpoint.address} isn't on this machine")
-    if _resolve_socket_directory(docker) == _resolve_socket_directory(sampan_client):
+    if _resolve_socket_path(docker) == _resolve_socket_path(sampan_client):
         raise Exit(
             1,
             f"{sampan_client.endpoint.address} belongs to Docker: specify Sampan's address with -H",
@@ -105,7 +105,7 @@ def _make_clients(context: Context, flags: Flags) -> tuple[Client, Client]:
     return docker, sampan_client
 
 
-def _resolve_socket_directory(client: Client) -> str:
+def _resolve_socket_path(client: Client) -> str:
     """Return the socket's path with symlinks resolved in its directory only.
 
     The last component is kept, because Docker's socket may be a symlink to Sampan's.
@@ -301,7 +301,7 @@ def format_migration_plan(
         )
     minutes = total // COPY_BYTES_PER_S // 60 + 1
     lines += [
-        f"settings: {settings.about}",
+        f"settings: {settings.summary}",
         f"{format_size(total)} in total: about {minutes} min at most; "
         f"{format_size(free_bytes)} are free"
         + (", which may be too little" if total > free_bytes else ""),

@@ -14,7 +14,7 @@ from sampan.cli.completion.words import (
     list_flags,
 )
 from sampan.cli.context import Context
-from sampan.cli.hints import Sequence
+from sampan.cli.type_hints import Sequence
 from sampan.errors import SampanError
 from sampan.lib.text.flags import parse
 

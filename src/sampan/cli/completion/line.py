@@ -3,7 +3,7 @@
 `sampan __complete WORDS..` prints the candidates for the shells:
 
     <word>[TAB<description>]      one line for each candidate
-    :none | :nospace | :files | :folders
+    :none | :nospace | :files | :directories
 
 The last line is a directive to the shell: offer nothing else, also omit the trailing space, offer
 file names, or offer directory names.
@@ -26,8 +26,8 @@ from sampan.cli.completion.words import (
     list_flags,
 )
 from sampan.cli.context import Context
-from sampan.cli.hints import Sequence
 from sampan.cli.main import load_command
+from sampan.cli.type_hints import Sequence
 from sampan.lib.text.flags import Flag, FlagError, parse
 
 

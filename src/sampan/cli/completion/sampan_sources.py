@@ -4,8 +4,8 @@ import signal
 from types import FrameType
 
 from sampan.cli.context import Context
-from sampan.cli.hints import Any, Callable
 from sampan.cli.human import format_date, parse_seconds
+from sampan.cli.type_hints import Any, Callable
 from sampan.errors import Unavailable
 
 Candidates = list[tuple[str, str]]  # (word, description)

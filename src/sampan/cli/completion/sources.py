@@ -5,7 +5,7 @@ An engine that can't be reached yields no candidates, because errors would distu
 
 from sampan.cli.completion.sampan_sources import SAMPAN_SOURCES, Candidates
 from sampan.cli.context import Context
-from sampan.cli.hints import Any, Callable, Iterator
+from sampan.cli.type_hints import Any, Callable, Iterator
 from sampan.errors import SampanError
 
 SHELLS = ("bash", "zsh", "fish")

@@ -50,7 +50,7 @@ def complete_kind(context: Context, kind: str) -> Completion:
 def list_flags(flags: Sequence[Flag]) -> Completion:
     """Return the visible flags and `--help` as shell completions."""
     visible = [flag for flag in (*flags, HELP) if flag is HELP or not flag.hidden]
-    return Completion((f"--{flag.name}", flag.text.partition("\n")[0]) for flag in visible)
+    return Completion((f"--{flag.name}", flag.help_text.partition("\n")[0]) for flag in visible)
 
 
 def complete_value(

@@ -1,7 +1,6 @@
 """Build the ServiceSpec for `service create`."""
 
 from sampan.cli.command import Exit
-from sampan.cli.hints import Document
 from sampan.cli.runflags.body import list_ulimits
 from sampan.cli.runflags.keyvalues import read_environment
 from sampan.cli.serviceflags.references import resolve_files
@@ -12,6 +11,7 @@ from sampan.cli.serviceflags.shared import (
     merge_capabilities,
     update_port_labels,
 )
+from sampan.cli.type_hints import Document
 from sampan.client.api import Client
 from sampan.lib.text.flags import Flags
 

@@ -7,8 +7,8 @@ the registry is unreachable, the service is created without a digest and a warni
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header
-from sampan.cli.hints import Document
 from sampan.cli.references import join_reference, shorten_name, split_reference
+from sampan.cli.type_hints import Document
 from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote

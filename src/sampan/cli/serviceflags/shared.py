@@ -5,10 +5,10 @@ A document is the API's ServiceSpec as plain dicts. Only flags that were given c
 """
 
 from sampan.cli.command import Exit
-from sampan.cli.hints import Document
 from sampan.cli.runflags.body import normalise_capability
 from sampan.cli.runflags.health import NUMERIC_HEALTH_FIELDS, read_healthcheck
 from sampan.cli.serviceflags.values import KEEP_SOURCE_LABEL, LABEL_FIELD, PROXY_PROTOCOL_LABEL
+from sampan.cli.type_hints import Document
 from sampan.lib.text.flags import Flags
 
 DEFAULT_UPDATE_POLICY: Document = {

@@ -6,7 +6,6 @@ Removals are applied first, so naming an item in both -rm and -add replaces it.
 from ipaddress import ip_address
 
 from sampan.cli.command import Exit
-from sampan.cli.hints import Any, Callable, Document
 from sampan.cli.runflags.addresses import is_address
 from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
@@ -17,6 +16,7 @@ from sampan.cli.serviceflags.shared import (
     update_port_labels,
 )
 from sampan.cli.serviceflags.values import parse_ports
+from sampan.cli.type_hints import Any, Callable, Document
 from sampan.client.api import Client
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flags

@@ -4,7 +4,7 @@ Each function parses one value and returns its API representation. A ValueError 
 message. `-p` accepts the short syntax, including ranges, and the long syntax.
 """
 
-from sampan.cli.hints import Document
+from sampan.cli.type_hints import Document
 from sampan.errors import InvalidArgument
 from sampan.lib.text.csvfields import split_fields
 

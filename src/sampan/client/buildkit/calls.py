@@ -69,5 +69,5 @@ def open_upgraded(client: Client, path: str, headers: Mapping[str, str | list[st
     response = client.call(
         "POST", path, headers={**_UPGRADE_HEADERS, **headers}, expected_status=101
     )
-    stream, early = response.detach_stream()
-    return Hijacked(stream, early, "")
+    stream, buffered = response.detach_stream()
+    return Hijacked(stream, buffered, "")

@@ -34,11 +34,11 @@ class DirectorySink:
         self._directories: list[TarEntry] = []
         self._announced: set[str] = set()
 
-    def reuse_cached(self, _said: bytes) -> bool:
+    def reuse_cached(self, _message: bytes) -> bool:
         """Return False: this sink has no earlier copy of any announced file."""
         return False
 
-    def announce(self, entry: TarEntry, _said: bytes) -> int | None:
+    def announce(self, entry: TarEntry, _message: bytes) -> int | None:
         """Create an entry; for a regular file return the index of its content, else None.
 
         An existing file of that name is removed now, and a regular file is created at its first

@@ -55,7 +55,7 @@ class ExportTarget(Struct, frozen=True):
     path: str
     is_file: bool = False
     is_layout: bool = False
-    clears: bool = False
+    deletes_others: bool = False
 
 
 class SessionResources(Struct, frozen=True, kw_only=True):
@@ -157,7 +157,7 @@ class SessionServices:
         sink = DirectorySink(output.path)
         try:
             await FileReceiver(stream, sink, lambda _: None).run()
-            if output.clears and stream.headers.get(wire.MULTI_PLATFORM_HEADER):
+            if output.deletes_others and stream.headers.get(wire.MULTI_PLATFORM_HEADER):
                 sink.remove_unannounced()
         finally:
             sink.close()

@@ -313,7 +313,7 @@ class PlanExecutor:
             try:
                 if old.is_running:  # hooks run first: they may fail, or need the dependents
                     run_hooks(self._api, old.service, old.id, hooks)
-                self._stop_sharers(old)
+                self._stop_pid_dependents(old)
                 self._api.stop_container(old.id, self.options.stop_timeout_s)
                 self._api.remove_container(old.id)
             except SampanError:
@@ -325,19 +325,19 @@ class PlanExecutor:
             self._api.rename_container(new_id, action.name)
             self.containers.put(action.key, new_id, action.name)
 
-    def _stop_sharers(self, owner: ObservedContainer) -> None:
+    def _stop_pid_dependents(self, owner: ObservedContainer) -> None:
         """Stop outdated containers in the owner's PID namespace, before the kernel kills them."""
-        for sharer in self.observed.containers:
-            service = self.project.services.get(sharer.service)
+        for dependent in self.observed.containers:
+            service = self.project.services.get(dependent.service)
             is_inside = service and service.pid == f"service:{owner.service}"
             if (
                 is_inside
-                and sharer.is_running
-                and sharer.id in self._outdated_ids - self._stopped_ids
+                and dependent.is_running
+                and dependent.id in self._outdated_ids - self._stopped_ids
             ):
-                self._stop_sharers(sharer)
+                self._stop_pid_dependents(dependent)
                 with ignore_not_found():  # a surplus replica is removed at the same time
-                    self._stop(sharer)
+                    self._stop(dependent)
 
     def replace_container(self, action: PlanAction) -> None:
         """Ask the engine to replace a running container.

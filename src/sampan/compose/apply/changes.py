@@ -47,7 +47,7 @@ class ProjectChanges:
         self._progress = progress
         self._reporter = StepReporter(progress, f"Project {project}")
         self._warn = warn
-        self.last = 0
+        self.last_number = 0
         self.running: Json | None = None
 
     def refresh_head(self) -> bool:
@@ -63,7 +63,7 @@ class ProjectChanges:
             if error.status not in {FORBIDDEN, NOT_FOUND}:  # a proxy for Docker's routes
                 raise
             return False
-        self.last = head["Last"]
+        self.last_number = head["Last"]
         self.running = head["Running"]
         return True
 

@@ -54,7 +54,9 @@ class ProjectContainerOperations(LightRecord, frozen=True):
             return dependency.service in transitive[dependent.service]
 
         after = {
-            container.id: frozenset(o.id for o in containers if must_wait(container, o))
+            container.id: frozenset(
+                candidate.id for candidate in containers if must_wait(container, candidate)
+            )
             for container in containers
         }
         run_steps(

@@ -27,8 +27,8 @@ class ContainerChange(LightRecord, frozen=True, kw_only=True):
     container: str = ""
     name: str = ""
     service: str = ""
-    status: int = 0
-    moment: str = ""
+    exit_code: int = 0
+    timestamp: str = ""
     failure: SampanError | None = None
 
 
@@ -47,8 +47,8 @@ def parse_container_event(event: Json) -> ContainerChange | None:
         container=str(actor.get("ID", "")),
         name=attributes.get("name", ""),
         service=attributes.get(SERVICE, ""),
-        status=int(attributes.get("exitCode") or 0),
-        moment=f"{nanos // 10**9}.{nanos % 10**9:09d}",
+        exit_code=int(attributes.get("exitCode") or 0),
+        timestamp=f"{nanos // 10**9}.{nanos % 10**9:09d}",
     )
 
 

@@ -102,7 +102,7 @@ def _merge_volumes(
         for volume in mounts
     ]
     targets = {volume.target for volume in mounts}
-    return (*(v for v in service.volumes if v.target not in targets), *mounts)
+    return (*(mount for mount in service.volumes if mount.target not in targets), *mounts)
 
 
 def make_oneoff_body(

@@ -30,7 +30,7 @@ class StepEvent(LightRecord, frozen=True):
     text: str
     phase: StepPhase = StepPhase.WORKING
     detail: str = ""
-    near: bool = False
+    is_compact: bool = False
 
 
 class Progress(Protocol):

@@ -77,7 +77,7 @@ def list_inherited_volumes(
 
     Returns () without `replaced`, or if neither the service nor its image has anonymous volumes.
     """
-    anonymous = any(v.type == "volume" and not v.source for v in service.volumes)
+    anonymous = any(volume.type == "volume" and not volume.source for volume in service.volumes)
     if replaced is None or not (anonymous or image_volumes):
         return ()
     mounts = api.inspect_container(replaced.id).get("Mounts") or ()

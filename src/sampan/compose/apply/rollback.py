@@ -55,7 +55,7 @@ class Rollback:
             container for container in containers if container.service not in self.migrations
         ]
         self._already_replaced = (
-            _list_replaced_before_kill(changes, long_running) if with_data else set()
+            _list_interrupted_replacements(changes, long_running) if with_data else set()
         )
         self._restores_data = with_data and not self._already_replaced
         finished = changes[:-1] if self._already_replaced else changes
@@ -396,7 +396,7 @@ def _make_request(previous: Json, container: ObservedContainer, current_host_con
     }
 
 
-def _list_replaced_before_kill(
+def _list_interrupted_replacements(
     changes: list[Json], containers: Sequence[ObservedContainer]
 ) -> set[str]:
     """Return the names that the last change replaced, if it is an unfinished rollback.

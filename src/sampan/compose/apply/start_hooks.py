@@ -74,7 +74,7 @@ class PreStartHookRunner(LightRecord, frozen=True):
     project: Project
     containers: ProjectContainers
     progress: Progress
-    heard: HookOutputHandler | None
+    on_output: HookOutputHandler | None
 
     def run(self, service: ComposeService, *, uses_update: bool) -> None:
         """Run the hooks in order, removing each successful container with its volumes.
@@ -116,7 +116,7 @@ class PreStartHookRunner(LightRecord, frozen=True):
         """
         self.containers.hooks.add(container)
         self.api.start_container(container)
-        if on_output := self.heard:
+        if on_output := self.on_output:
             with suppress(SampanError):  # some log drivers store no logs
                 query = make_logs_query(follow=True)
                 copy_logs(self.api, container, query, lambda line: on_output(replica, line))

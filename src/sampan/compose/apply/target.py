@@ -75,7 +75,7 @@ class TargetBuilder:
     def _list_actions(self, service: str) -> list[PlanAction]:
         return sorted(self._actions.get(service, {}).values(), key=lambda action: action.number)
 
-    def build(self, checked: frozenset[str]) -> Json:
+    def build(self, checked_services: frozenset[str]) -> Json:
         """Return the DeployTarget.
 
         New containers of `checked_services` must become ready. Services are in dependency order,
@@ -91,7 +91,7 @@ class TargetBuilder:
         ]
         return {
             "Services": [
-                {**self._build_service(service), "IsChecked": service.name in checked}
+                {**self._build_service(service), "IsChecked": service.name in checked_services}
                 for service in services
             ],
             "Removals": [

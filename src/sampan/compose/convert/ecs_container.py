@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from sampan.compose.apply.translate import get_service_image_name
-from sampan.compose.convert.ecs_linux import KEYS as LINUX_KEYS
+from sampan.compose.convert.ecs_linux import HANDLED_KEYS as LINUX_KEYS
 from sampan.compose.convert.ecs_linux import convert_linux_parameters
 from sampan.compose.convert.ecs_volumes import TaskVolumes
 from sampan.compose.convert.quantities import to_mebibytes, to_whole_seconds
@@ -157,20 +157,20 @@ def _convert_secrets(
 
     Reports each secret and config as dropped, because ECS mounts neither as a file.
     """
-    for config in service.configs:
+    for reference in service.configs:
         report.add_dropped(
             service.name,
-            f"configs.{config.source}",
+            f"configs.{reference.source}",
             "ECS can't mount it as a file: add it to the image",
         )
     secrets = {}
-    for config in service.secrets:
-        secret = project.secrets.get(config.source)
-        value_from = secret.name if secret and secret.name else config.source
-        variable = _INVALID_VARIABLE_CHARS.sub("_", config.source.upper())
+    for reference in service.secrets:
+        secret = project.secrets.get(reference.source)
+        value_from = secret.name if secret and secret.name else reference.source
+        variable = _INVALID_VARIABLE_CHARS.sub("_", reference.source.upper())
         report.add_dropped(
             service.name,
-            f"secrets.{config.source}",
+            f"secrets.{reference.source}",
             "not mounted as a file: "
             f"the environment variable {variable} gets the parameter or secret {value_from}, "
             "which must exist",
@@ -321,7 +321,7 @@ def _convert_restart(
     `on-failure` ignores exit code 0. A limit on attempts is reported as dropped.
     """
     policy = read_restart(service)
-    if not policy.stated or is_job(project, service):
+    if not policy.is_explicit or is_job(project, service):
         return {}
     if policy.attempts is not None:
         report.add_dropped(service.name, "restart", "attempts aren't counted")

@@ -9,7 +9,7 @@ from sampan.compose.model.model import ComposeService
 from sampan.compose.model.scalars import Bytes
 from sampan.errors import InvalidArgument
 
-KEYS = frozenset(
+HANDLED_KEYS = frozenset(
     (
         *("cap_add", "cap_drop", "devices", "init", "mem_swappiness", "memswap_limit"),
         *("shm_size", "tmpfs"),
@@ -45,7 +45,9 @@ def _convert_devices(service: ComposeService) -> list[dict[str, Any]]:
             {
                 "hostPath": device.source,
                 "containerPath": device.target,
-                "permissions": [_PERMISSIONS[p] for p in device.permissions if p in _PERMISSIONS],
+                "permissions": [
+                    _PERMISSIONS[letter] for letter in device.permissions if letter in _PERMISSIONS
+                ],
             }
         )
         for device in service.devices

@@ -14,7 +14,7 @@ no project prefix.
 from sampan.compose.convert.kubernetes_files import FileManifests
 from sampan.compose.convert.kubernetes_network import make_services
 from sampan.compose.convert.kubernetes_scope import LOAD_BALANCER, KubernetesScope, Manifest
-from sampan.compose.convert.kubernetes_security import HANDLED as SECURITY_KEYS
+from sampan.compose.convert.kubernetes_security import HANDLED_KEYS as SECURITY_KEYS
 from sampan.compose.convert.kubernetes_volumes import make_claims
 from sampan.compose.convert.kubernetes_workload import make_workload
 from sampan.compose.convert.report import ConversionReport, ConversionSource

@@ -4,7 +4,7 @@ from sampan.compose.convert.kubernetes_scope import Manifest
 from sampan.compose.convert.report import ConversionReport, drop_empty
 from sampan.compose.model.model import ComposeService
 
-HANDLED = frozenset(
+HANDLED_KEYS = frozenset(
     (
         "user",
         "cap_add",

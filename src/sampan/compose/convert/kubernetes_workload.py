@@ -67,7 +67,7 @@ def _choose_kind(scope: KubernetesScope, service: ComposeService) -> str:
             scope.report.add_dropped(service.name, "deploy.mode", "a Job doesn't run on every node")
         return "Job"
     policy = read_restart(service)
-    if policy.stated and policy.condition != "any":
+    if policy.is_explicit and policy.condition != "any":
         scope.report.add_dropped(
             service.name, "restart", f"{policy.condition}: long-running pods always restart"
         )
@@ -224,7 +224,9 @@ def _make_pod(
     pod |= security.convert_pod_security(service, scope.report)
     pod |= convert_placement(scope, service)
     if kind == "Job":
-        never_restarts = read_restart(service).condition == "no" or not read_restart(service).stated
+        never_restarts = (
+            read_restart(service).condition == "no" or not read_restart(service).is_explicit
+        )
         pod["restartPolicy"] = "Never" if never_restarts else "OnFailure"
     if grace is not None:
         pod["terminationGracePeriodSeconds"] = to_whole_seconds(grace, minimum=0)

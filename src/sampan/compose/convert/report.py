@@ -81,8 +81,8 @@ class ConversionReport:
     def to_dicts(self) -> list[dict[str, str]]:
         """Return the entries as dicts of `service`, `key`, `kind` and `reason`."""
         return [
-            {"service": e.service, "key": e.key, "kind": e.kind, "reason": e.reason}
-            for e in self.entries
+            {"service": entry.service, "key": entry.key, "kind": entry.kind, "reason": entry.reason}
+            for entry in self.entries
         ]
 
     def add_unhandled(

@@ -39,7 +39,7 @@ class ResolvedRestartPolicy(LightRecord, frozen=True, kw_only=True):
 
     condition: str = "any"
     attempts: int | None = None
-    stated: bool = False
+    is_explicit: bool = False
 
 
 def read_limits(service: ComposeService, report: ConversionReport) -> ServiceLimits:
@@ -97,12 +97,14 @@ def read_restart(service: ComposeService) -> ResolvedRestartPolicy:
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None and policy.condition:
         condition = "no" if policy.condition == "none" else policy.condition
-        return ResolvedRestartPolicy(condition=condition, attempts=policy.max_attempts, stated=True)
+        return ResolvedRestartPolicy(
+            condition=condition, attempts=policy.max_attempts, is_explicit=True
+        )
     name, _, count = service.restart.partition(":")
     if name in {"no", "on-failure"}:
         attempts = int(count) if count.isdecimal() else None
-        return ResolvedRestartPolicy(condition=name, attempts=attempts, stated=True)
-    return ResolvedRestartPolicy(stated=bool(name))
+        return ResolvedRestartPolicy(condition=name, attempts=attempts, is_explicit=True)
+    return ResolvedRestartPolicy(is_explicit=bool(name))
 
 
 def is_job(project: Project, service: ComposeService) -> bool:
@@ -120,7 +122,7 @@ def is_job(project: Project, service: ComposeService) -> bool:
     )
     policy = read_restart(service)
     has_no_ports = not service.ports and not service.expose
-    return is_awaited or (policy.stated and policy.condition == "no" and has_no_ports)
+    return is_awaited or (policy.is_explicit and policy.condition == "no" and has_no_ports)
 
 
 def find_health_check(service: ComposeService, report: ConversionReport) -> Healthcheck | None:

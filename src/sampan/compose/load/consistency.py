@@ -12,7 +12,7 @@ from sampan.compose.plan.ordering import DependencyCycle, order_services
 
 _HEALTH_TEST_KINDS = {"CMD", "CMD-SHELL", "NONE"}
 _ACTIONS_WITHOUT_TARGET = {"rebuild", "restart"}
-_INVALID = "invalid compose project"
+_SUFFIX = "invalid compose project"
 
 
 def check_project(project: Project) -> None:
@@ -30,7 +30,7 @@ def check_project(project: Project) -> None:
             )
     for name, secret in project.secrets.items():
         if not (secret.external or secret.file or secret.environment):
-            problem = f'secret "{name}" must declare either `file` or `environment`: {_INVALID}'
+            problem = f'secret "{name}" must declare either `file` or `environment`: {_SUFFIX}'
             raise BadKey(("secrets", name), problem, omit_path=True)
     try:
         order_services(dict(sorted(project.services.items())))
@@ -49,11 +49,11 @@ def _list_errors(project: Project, service: ComposeService) -> Iterator[tuple[st
     name = service.name
     if service.build is None and not service.image and service.provider is None:
         text = f'service "{name}" has neither an image nor a build context specified'
-        yield "image", f"{text}: {_INVALID}"
+        yield "image", f"{text}: {_SUFFIX}"
     yield from _list_build_errors(project, service)
     if service.network_mode and service.networks:
         text = f"service {name} declares mutually exclusive `network_mode` and `networks`"
-        yield "network_mode", f"{text}: {_INVALID}"
+        yield "network_mode", f"{text}: {_SUFFIX}"
     yield from _list_reference_errors(project, service)
     for hook in list_hook_containers(service):
         yield from (("pre_start", text) for _, text in _list_reference_errors(project, hook))
@@ -67,7 +67,7 @@ def _list_errors(project: Project, service: ComposeService) -> Iterator[tuple[st
     for rule in service.develop.watch if service.develop else ():
         if not rule.target and rule.action not in _ACTIONS_WITHOUT_TARGET:
             text = f"services.{name}.develop.watch: target is required for non-rebuild actions"
-            yield "develop.watch", f"{text}: {_INVALID}"
+            yield "develop.watch", f"{text}: {_SUFFIX}"
     yield from _list_mount_errors(service)
 
 
@@ -82,7 +82,7 @@ def _list_build_errors(project: Project, service: ComposeService) -> Iterator[tu
         return
     subject = f'service "{service.name}"'
     if build.dockerfile_inline and build.dockerfile:
-        text = f"{subject} declares mutualy exclusive dockerfile and dockerfile_inline: {_INVALID}"
+        text = f"{subject} declares mutualy exclusive dockerfile and dockerfile_inline: {_SUFFIX}"
         yield "build.dockerfile", text
     for context, source in build.additional_contexts.items():
         target = source.removeprefix("service:")
@@ -93,10 +93,10 @@ def _list_build_errors(project: Project, service: ComposeService) -> Iterator[tu
             yield "build.additional_contexts", text
     if build.platforms and service.platform and service.platform not in build.platforms:
         text = f'service.build.platforms MUST include service.platform "{service.platform}"'
-        yield "build.platforms", f"{text}: {_INVALID}"
+        yield "build.platforms", f"{text}: {_SUFFIX}"
     for secret in build.secrets:
         if secret.source not in project.secrets:
-            text = f"{subject} refers to undefined build secret {secret.source}: {_INVALID}"
+            text = f"{subject} refers to undefined build secret {secret.source}: {_SUFFIX}"
             yield "build.secrets", text
 
 
@@ -110,7 +110,7 @@ def _list_reference_errors(project: Project, service: ComposeService) -> Iterato
         if other in project.services:
             continue
         if other not in project.disabled_services:
-            text = f'service "{name}" depends on undefined service "{other}": {_INVALID}'
+            text = f'service "{name}" depends on undefined service "{other}": {_SUFFIX}'
             yield "depends_on", text
         elif dependency.required:
             profiles = " ".join(project.disabled_services[other].profiles)
@@ -131,7 +131,10 @@ def _list_reference_errors(project: Project, service: ComposeService) -> Iterato
     ):
         for key in used:
             if key not in declared:
-                yield f"{kind}s", f'service "{name}" refers to undefined {kind} {key}: {_INVALID}'
+                yield (
+                    f"{kind}s",
+                    f'service "{name}" refers to undefined {kind} {key}: {_SUFFIX}',
+                )
 
 
 def _list_job_errors(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
@@ -165,7 +168,7 @@ def _list_limit_errors(service: ComposeService) -> Iterator[tuple[str, str]]:
     ):
         if service_value and deploy_value is not None and deploy_value != service_value:
             text = f"can't set distinct values on '{key}' and 'deploy.resources.{deploy_key}'"
-            yield key, f"services.{service.name}: {text}: {_INVALID}"
+            yield key, f"services.{service.name}: {text}: {_SUFFIX}"
 
 
 def _list_count_errors(service: ComposeService) -> Iterator[tuple[str, str]]:
@@ -177,21 +180,25 @@ def _list_count_errors(service: ComposeService) -> Iterator[tuple[str, str]]:
     replicas = service.deploy.replicas if service.deploy else None
     if service.scale is not None and replicas is not None and service.scale != replicas:
         text = "can't set distinct values on 'scale' and 'deploy.replicas'"
-        yield "scale", f"services.{name}: {text}: {_INVALID}"
+        yield "scale", f"services.{name}: {text}: {_SUFFIX}"
     for key, count in (("scale", service.scale), ("deploy.replicas", replicas)):
         if count is not None and count < 0:
             yield key, f"services.{name}.{key}: must be greater than or equal to 0"
     if service.replicas > 1 and service.container_name:
         key = "deploy.replicas" if service.scale is None else "scale"
         text = f"can't set container_name and {name} as container name must be unique"
-        yield key, f"services.{key}: {text}: {_INVALID}"
+        yield key, f"services.{key}: {text}: {_SUFFIX}"
 
 
 def _list_mount_errors(service: ComposeService) -> Iterator[tuple[str, str]]:
     """Yield (key, message) for each mount whose target is already mounted."""
     seen: dict[str, str] = {}
-    mounts = [("tmpfs", i, entry.partition(":")[0]) for i, entry in enumerate(service.tmpfs)]
-    mounts += [("volumes", i, mount.target) for i, mount in enumerate(service.volumes)]
+    mounts = [
+        ("tmpfs", position, entry.partition(":")[0]) for position, entry in enumerate(service.tmpfs)
+    ]
+    mounts += [
+        ("volumes", position, mount.target) for position, mount in enumerate(service.volumes)
+    ]
     for key, index, target in mounts:
         location = f"services.{service.name}.{key}[{index}]"
         if target in seen:

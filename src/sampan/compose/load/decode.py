@@ -94,7 +94,9 @@ def _decode_value(kind: Any, value: Any, path: KeyPath) -> Any:
     if origin is tuple:
         items = value if isinstance(value, list) else [value]
         inner = get_args(kind)[0]
-        return tuple(_decode_item(inner, item, (*path, str(i))) for i, item in enumerate(items))
+        return tuple(
+            _decode_item(inner, item, (*path, str(index))) for index, item in enumerate(items)
+        )
     if origin is not None:
         return _decode_mapping(get_args(kind)[1], value, path)
     if isinstance(kind, type) and issubclass(kind, ModelRecord):

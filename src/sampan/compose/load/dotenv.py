@@ -79,7 +79,7 @@ def _parse_raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
         name, separator, value = stripped.partition("=")
         if not name:
             raise BadLine(number, f"no variable name on line '{stripped}'")
-        if any(c in " \t" for c in name):
+        if any(char in " \t" for char in name):
             raise BadLine(number, f"variable '{name}' contains whitespaces")
         if (resolved := value if separator else lookup(name)) is not None:
             values[name] = resolved
@@ -173,7 +173,7 @@ def _unescape(match: re.Match[str]) -> str:
     escape = match[0][1:]
     if escape.startswith("0"):
         digits = escape[1:]
-        is_octal = len(digits) == 3 and all(d in "01234567" for d in digits)
+        is_octal = len(digits) == 3 and all(digit in "01234567" for digit in digits)
         return chr(int(digits, 8)) if is_octal else match[0]
     return _ESCAPE_VALUES.get(escape, match[0])
 

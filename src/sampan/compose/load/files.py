@@ -36,7 +36,7 @@ class ProjectFiles(LightRecord, frozen=True):
     environment: dict[str, str]
     env_files: tuple[str, ...]
     warnings: tuple[str, ...]
-    read_env_files: tuple[str, ...]  # absolute paths, including default `.env` files
+    loaded_env_files: tuple[str, ...]  # absolute paths, including default `.env` files
 
 
 class ProjectFileOptions(LightRecord, frozen=True, kw_only=True):

@@ -66,9 +66,12 @@ def interpolate(tree: Any, lookup: Lookup, warn: MessageCallback, path: KeyPath 
     Calls `warn` for unset variables and YAML 1.1 booleans. Raises BadKey.
     """
     if isinstance(tree, dict):
-        return {k: interpolate(v, lookup, warn, (*path, k)) for k, v in tree.items()}
+        return {key: interpolate(child, lookup, warn, (*path, key)) for key, child in tree.items()}
     if isinstance(tree, list):
-        return [interpolate(v, lookup, warn, (*path, str(i))) for i, v in enumerate(tree)]
+        return [
+            interpolate(child, lookup, warn, (*path, str(index)))
+            for index, child in enumerate(tree)
+        ]
     if not isinstance(tree, str):
         return tree
     try:

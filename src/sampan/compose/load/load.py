@@ -85,9 +85,9 @@ class LoadedTree(LightRecord, frozen=True):
 
     tree: dict[str, Any]
     name: str
-    places: ProjectFiles
+    project_files: ProjectFiles
     environment: dict[str, str]
-    notes: LoadDiagnostics
+    diagnostics: LoadDiagnostics
 
 
 def load_project(options: LoadOptions) -> Project:
@@ -108,20 +108,20 @@ def load_project(options: LoadOptions) -> Project:
         project = select_services(project, options.services, dependencies=options.dependencies)
         if not options.all_resources:
             project = drop_unused_resources(project)
-        services = _resolve_service_files(project, options, loaded.notes)
+        services = _resolve_service_files(project, options, loaded.diagnostics)
     except BadKey as error:
-        raise loaded.notes.locate_error(error) from error
+        raise loaded.diagnostics.locate_error(error) from error
     return replace(
         project,
         services={name: service for name, service in services.items() if service.triggers is None},
         jobs={name: service for name, service in services.items() if service.triggers is not None},
         warnings=(
-            *loaded.notes.warnings,
+            *loaded.diagnostics.warnings,
             *list_label_warnings(replace(project, services=services)),
         ),
-        version=loaded.notes.version,
+        version=loaded.diagnostics.version,
         source_files={
-            name: _list_source_files(project, service, loaded.notes)
+            name: _list_source_files(project, service, loaded.diagnostics)
             for name, service in project.services.items()
         },
     )
@@ -157,7 +157,7 @@ def load_tree(options: LoadOptions) -> LoadedTree:
     """
     project_files = find_project_files(options)
     diagnostics = LoadDiagnostics()
-    diagnostics.files.update(project_files.read_env_files)
+    diagnostics.files.update(project_files.loaded_env_files)
     for warning in project_files.warnings:
         diagnostics.warn(warning)
     settings = TreeOptions(
@@ -244,9 +244,9 @@ def _decode_project(loaded: LoadedTree) -> Project:
         }
     return Project(
         name=loaded.name,
-        working_dir=loaded.places.directory,
-        files=loaded.places.files,
-        env_files=loaded.places.env_files,
+        working_dir=loaded.project_files.directory,
+        files=loaded.project_files.files,
+        env_files=loaded.project_files.env_files,
         environment=loaded.environment,
         services=services,
         extensions={key: value for key, value in tree.items() if key.startswith("x-")},
@@ -261,7 +261,7 @@ def _fill_content(file_object: FileObject, loaded: LoadedTree, kind: str, key: s
     """
     if not file_object.environment:
         return file_object
-    content = loaded.notes.contents.get(
+    content = loaded.diagnostics.included_contents.get(
         (kind, key), loaded.environment.get(file_object.environment)
     )
     return file_object if content is None else replace(file_object, content=content)

@@ -132,7 +132,12 @@ def _merge_ipam(base: Any, override: Any, path: KeyPath) -> Any:
     def find_index(pool: dict[str, Any]) -> int | None:
         subnet = pool.get("subnet")
         return next(
-            (i for i, existing in enumerate(pools) if existing.get("subnet") == subnet), None
+            (
+                position
+                for position, existing in enumerate(pools)
+                if existing.get("subnet") == subnet
+            ),
+            None,
         )
 
     for base_pool in map(_to_mapping, base):

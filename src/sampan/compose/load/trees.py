@@ -35,7 +35,7 @@ class LoadDiagnostics:
 
     def __init__(self) -> None:
         self.version = ""  # the obsolete key `version`, which stacks still use
-        self.contents: dict[tuple[str, str], str] = {}  # included secrets and configs
+        self.included_contents: dict[tuple[str, str], str] = {}  # included secrets and configs
         self.files: set[str] = set()  # the Compose files and env files that were read
         self._documents: list[YamlDocument] = []
         self._warnings: dict[str, None] = {}
@@ -257,7 +257,7 @@ class TreeLoader:
             for name, value in (tree.get(kind) or {}).items():
                 variable = str((value or {}).get("environment"))
                 if variable in included.environment:
-                    self._diagnostics.contents.setdefault(
+                    self._diagnostics.included_contents.setdefault(
                         (kind, name), included.environment[variable]
                     )
         return tree

@@ -165,14 +165,14 @@ def _choose_style(text: str) -> str | None:
 def compare_keys(left: str, right: str) -> int:
     """Compare map keys in Go's order: numbers by value, letters after other characters."""
     is_after_digit = False
-    for index, (a, b) in enumerate(zip(left, right, strict=False)):
-        if a == b:
-            is_after_digit = a.isdigit()
+    for index, (left_char, right_char) in enumerate(zip(left, right, strict=False)):
+        if left_char == right_char:
+            is_after_digit = left_char.isdigit()
             continue
-        if a.isalpha() and b.isalpha():
-            return -1 if a < b else 1
-        if a.isalpha() or b.isalpha():
-            is_left_first = a.isalpha() if is_after_digit else b.isalpha()
+        if left_char.isalpha() and right_char.isalpha():
+            return -1 if left_char < right_char else 1
+        if left_char.isalpha() or right_char.isalpha():
+            is_left_first = left_char.isalpha() if is_after_digit else right_char.isalpha()
             return -1 if is_left_first else 1
         return _compare_numbers(left, right, index)
     return (len(left) > len(right)) - (len(left) < len(right))
@@ -193,8 +193,8 @@ def _compare_numbers(left: str, right: str, index: int) -> int:
             lead = "1" if left[start:index].strip("0") else ""
         return int(lead + text[index:end] or "0"), end
 
-    a = parse_number(left)
-    b = parse_number(right)
-    if a == b:
+    left_number = parse_number(left)
+    right_number = parse_number(right)
+    if left_number == right_number:
         return -1 if left[index] < right[index] else 1
-    return -1 if a < b else 1
+    return -1 if left_number < right_number else 1

@@ -72,7 +72,7 @@ class ProjectPlan(LightRecord, frozen=True, kw_only=True):
     actions: tuple[PlanAction, ...] = ()
     orphans: tuple[ObservedContainer, ...] = ()
     warnings: tuple[str, ...] = ()
-    forecast: tuple[str, ...] = ()  # lines for a dry run, about downtime and reverted data
+    preview: tuple[str, ...] = ()  # lines for a dry run, about downtime and reverted data
     is_run_by_engine: bool = False
 
     @property

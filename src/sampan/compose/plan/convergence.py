@@ -121,14 +121,14 @@ class Convergence:
             ):
                 self._api.client.require(DATA_ROLLBACK, "a snapshot before an update")
 
-    def _get_image_choice(self) -> ImagePlanOptions:
+    def _get_image_options(self) -> ImagePlanOptions:
         """Return the options for pulling and building, stamped with the current time."""
         return replace(self._options.images, now_s=time.time())
 
     def plan_dry_run(self) -> DryRun:
         """Plan the images and the rest without changing anything."""
         project, observed = observe_files(self._api, self._project, self._observe())
-        images = plan_images(project, observed.images, self._get_image_choice())
+        images = plan_images(project, observed.images, self._get_image_options())
         stores_changes = self._api.client.has_feature(PROJECT_CHANGES)
         return DryRun(
             tuple(images), self._plan_up(project, observed, stores_changes=stores_changes)
@@ -167,7 +167,7 @@ class Convergence:
             from sampan.compose.apply.uploads import upload_files
 
             project = upload_files(self._api, project, self._progress)
-        actions = plan_images(self._project, observed.images, self._get_image_choice())
+        actions = plan_images(self._project, observed.images, self._get_image_options())
         if actions:
             self._fetch_images(actions)
             self._fetched = observe_images(self._api, [action.name for action in actions])
@@ -191,7 +191,7 @@ class Convergence:
         a warning.
         """
         options = self._options.plan
-        plan = plan_up(project, observed, replace(options, units=True))
+        plan = plan_up(project, observed, replace(options, can_replace_units=True))
         kinds = {ActionKind.REPLACE}
         if not self._options.is_attached:
             kinds |= {ActionKind.CREATE, ActionKind.RECREATE}
@@ -235,9 +235,9 @@ class Convergence:
 
         Returns [] with `--build` or `--no-build`, and skips services whose pull policy is `build`.
         """
-        choice = self._options.images
+        options = self._options.images
         services = [service for service in self._project.services.values() if service.build]
-        if choice.build or choice.no_build or not services:
+        if options.build or options.no_build or not services:
             return []
         from sampan.compose.plan.stale_images import (
             find_stale_warning,  # loads the builder's parser
@@ -246,7 +246,7 @@ class Convergence:
         warnings = []
         for service in services:
             image = observed.images.get(get_service_image_name(self._project, service))
-            if image and (choice.pull or service.pull_policy) != BUILD:
+            if image and (options.pull or service.pull_policy) != BUILD:
                 warnings.append(find_stale_warning(self._project, service, image))
         return list(filter(None, warnings))
 
@@ -293,7 +293,7 @@ def wait_until_running(
     api: EngineApi,
     project: Project,
     progress: Progress,
-    members: dict[str, list[AwaitedContainer]],
+    containers: dict[str, list[AwaitedContainer]],
     timeout_s: float,
 ) -> None:
     """Wait until every service is running or healthy, or completed if another depends on that.
@@ -304,7 +304,9 @@ def wait_until_running(
     waiter = ConditionWaiter(api, progress, timeout_s)
     gather(
         [
-            partial(waiter.wait_until, members.get(name, []), choose_final_condition(project, name))
+            partial(
+                waiter.wait_until, containers.get(name, []), choose_final_condition(project, name)
+            )
             for name in project.services
         ]
     )

@@ -112,7 +112,7 @@ class ContainerComparison:
             or self._compare_networks(service, container)
             or self._compare_volumes(service, container)
             or self._compare_mounted_images(service, container)
-            or self._compare_sent_files(service, container)
+            or self._compare_uploaded_files(service, container)
             or self._compare_copies(service, container)
             or self._compare_mounted_files(service, container)
         )
@@ -171,12 +171,12 @@ class ContainerComparison:
                 return f"image {name}, which it mounts, changed"
         return ""
 
-    def _compare_sent_files(self, service: ComposeService, container: ObservedContainer) -> str:
+    def _compare_uploaded_files(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return a reason to recreate if the files uploaded by the client differ, else "".
 
         Returns "" if the engine did not report which files it has.
         """
-        if not self._observed.knows_files:
+        if not self._observed.has_file_info:
             return ""
         if make_uploads_label(self._project, service) == container.labels.get(SENT_FILES, ""):
             return ""
@@ -184,7 +184,7 @@ class ContainerComparison:
 
     def _compare_copies(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return a reason to recreate if a copied secret or config is known to differ, else ""."""
-        copies = self._observed.copies.get(container.id, {})
+        copies = self._observed.injected_digests.get(container.id, {})
         for kind, file, reference, target in list_injected(self._project, service):
             digest = copies.get(normpath(target))
             if (
@@ -197,7 +197,7 @@ class ContainerComparison:
 
     def _compare_mounted_files(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return a reason to recreate if a mounted secret or config file was replaced, else ""."""
-        stale = self._observed.stale.get(container.id, ())
+        stale = self._observed.stale_mounts.get(container.id, ())
         for secret in service.secrets:
             if normpath(get_secret_target(secret)) in stale:
                 return f"secret {secret.source} changed"

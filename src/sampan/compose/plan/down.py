@@ -198,20 +198,20 @@ def _make_removal(
 class DownExecutor(LightRecord, frozen=True):
     """The execution of a plan of removals."""
 
-    verbs: ProjectContainerOperations
+    operations: ProjectContainerOperations
     options: DownOptions
 
     def run(self, plan: ProjectPlan) -> None:
         """Remove the containers, then the other objects. Raises the first failure."""
         containers = [action.container for action in plan.actions if action.container is not None]
         limit = self.options.parallel
-        self.verbs.run_in_dependency_order(
+        self.operations.run_in_dependency_order(
             containers, self._remove_container, reverse=True, limit=limit
         )
         removals: Mapping[Subject, tuple[str, Callable[[str], None]]] = {
-            Subject.NETWORK: ("Network", self.verbs.api.remove_network),
-            Subject.VOLUME: ("Volume", self.verbs.api.remove_volume),
-            Subject.IMAGE: ("Image", self.verbs.api.remove_image),
+            Subject.NETWORK: ("Network", self.operations.api.remove_network),
+            Subject.VOLUME: ("Volume", self.operations.api.remove_volume),
+            Subject.IMAGE: ("Image", self.operations.api.remove_image),
         }
         resource_actions: Sequence[PlanAction] = [a for a in plan.actions if a.container is None]
         gather(
@@ -220,10 +220,10 @@ class DownExecutor(LightRecord, frozen=True):
 
     def _remove_container(self, container: ObservedContainer) -> None:
         """Stop and remove a container; with `volumes`, also a non-orphan's anonymous volumes."""
-        self.verbs.stop(container)
+        self.operations.stop(container)
         # As in Docker Compose, the anonymous volumes of an orphan are kept.
-        is_orphan = not is_selected(self.verbs.project, container.service, self.options)
-        self.verbs.remove(container, volumes=self.options.volumes and not is_orphan)
+        is_orphan = not is_selected(self.operations.project, container.service, self.options)
+        self.operations.remove(container, volumes=self.options.volumes and not is_orphan)
 
     def _remove(self, kind: str, remove: Callable[[str], None], name: str) -> None:
         """Remove a network, volume or image, and report the progress.
@@ -231,7 +231,7 @@ class DownExecutor(LightRecord, frozen=True):
         Only warns if the object is missing or still in use. Any other EngineError is reported and
         raised.
         """
-        reporter = StepReporter(self.verbs.progress, f"{kind} {name}")
+        reporter = StepReporter(self.operations.progress, f"{kind} {name}")
         reporter.working("Removing")
         try:
             remove(name)

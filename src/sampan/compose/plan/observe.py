@@ -90,10 +90,11 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
     networks: Mapping[str, ObservedNetwork] = {}
     volumes: Mapping[str, ObservedVolume] = {}
     images: Mapping[str, ObservedImage] = {}
-    copies: Mapping[str, Mapping[str, str]] = {}  # by container and path
-    stale: Mapping[str, Sequence[str]] = {}  # by container, mounts of files that were replaced
+    injected_digests: Mapping[str, Mapping[str, str]] = {}  # by container and path
+    # By container, mounts of files that were replaced.
+    stale_mounts: Mapping[str, Sequence[str]] = {}
     updating: frozenset[str] = frozenset()  # the containers that another command is replacing
-    knows_files: bool = False  # the engine reported which paths are missing on its host
+    has_file_info: bool = False  # the engine reported which paths are missing on its host
     warnings: tuple[str, ...] = ()  # about files that aren't uploaded
 
     def list_replicas(self, service: str) -> list[ObservedContainer]:

@@ -61,7 +61,7 @@ class PlanOptions(LightRecord, frozen=True, kw_only=True):
     start: bool = True
     rolling: bool = False
     atomic: bool = False
-    units: bool = False  # a unit is a group of containers that share resources
+    can_replace_units: bool = False  # a unit is a group of containers that share resources
 
 
 def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -> ProjectPlan:
@@ -310,7 +310,7 @@ class _PlanBuilder:
             replace(other, links=()) for other in self._project.get_all_services().values()
         )
         sharers = [other.name for other in without_links if service.name in list_references(other)]
-        if self._options.units and service.replicas == 1:
+        if self._options.can_replace_units and service.replicas == 1:
             sharers = [
                 name
                 for name in sharers

@@ -46,7 +46,7 @@ def add_update_preview(
         warnings.append(f"{name} can't be restored if {services} fails: {reason}")
     mounted = {container.service: container.volumes for container in observed.containers}
     warnings += list_snapshot_warnings(project, updates, mounted)
-    return replace(plan, forecast=tuple(lines), warnings=(*plan.warnings, *warnings))
+    return replace(plan, preview=tuple(lines), warnings=(*plan.warnings, *warnings))
 
 
 def _fetch_preview(

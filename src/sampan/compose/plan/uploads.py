@@ -99,9 +99,9 @@ def observe_files(
         project = read_files(project, uploads.mounted, uploads.copied)
     observed = replace(
         observed,
-        copies=response["Copies"],
-        stale=response["Stale"],
-        knows_files=True,
+        injected_digests=response["Copies"],
+        stale_mounts=response["Stale"],
+        has_file_info=True,
         warnings=uploads.warnings,
     )
     return project, observed

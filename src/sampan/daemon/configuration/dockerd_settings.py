@@ -19,23 +19,33 @@ class FixedSetting(Struct, frozen=True):
     """A setting that is not configurable. `accepts` returns whether a value is accepted."""
 
     setting: Setting
-    fits: Callable[[Any], bool]
+    accepts: Callable[[Any], bool]
 
     def explain_refusal(self, name: str, value: Any) -> str:
         """Return why the value is refused, or "". `name` is the flag or key as given."""
         value_text = str(value).lower() if isinstance(value, bool) else value
-        return "" if self.fits(value) else f"{name} can't be {value_text}: {self.setting.about}"
+        return (
+            ""
+            if self.accepts(value)
+            else f"{name} can't be {value_text}: {self.setting.description}"
+        )
 
 
 def _declare_fixed(
-    names: str, kind: SettingKind, reason: str, fits: Callable[[Any], bool] = not_, short: str = ""
+    names: str,
+    kind: SettingKind,
+    reason: str,
+    accepts: Callable[[Any], bool] = not_,
+    short: str = "",
 ) -> list[FixedSetting]:
     """Declare space-separated settings; by default only false or empty values are accepted.
 
     Each entry is a name, or `flag/key` where these differ or one is missing.
     """
     pairs = (name.split("/") if "/" in name else (name, name) for name in names.split())
-    return [FixedSetting(Setting(flag, key, kind, "", reason, short), fits) for flag, key in pairs]
+    return [
+        FixedSetting(Setting(flag, key, kind, "", reason, short), accepts) for flag, key in pairs
+    ]
 
 
 def _accept_one_of(values: str) -> Callable[[Any], bool]:

@@ -101,7 +101,7 @@ def format_usage(defaults: object) -> str:
     entries = [
         (
             format_option(setting.flag, setting.short, _VALUE_PLACEHOLDERS.get(setting.kind, "")),
-            setting.about + _format_default(getattr(defaults, setting.field)),
+            setting.description + _format_default(getattr(defaults, setting.field)),
         )
         for setting in settings
     ]

@@ -39,7 +39,7 @@ class Setting(Struct, frozen=True):
     kind: SettingKind
     field: str
     # The help text; for a fixed dockerd setting, why other values are refused.
-    about: str
+    description: str
     short: str = ""
     live: bool = False
 

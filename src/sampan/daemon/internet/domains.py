@@ -25,7 +25,7 @@ _REPLICA_ACTIONS = ("die", "stop", "pause", "unpause", "health_status", *_CONFIG
 
 
 def make_domain_targets(core: Core) -> DomainTargets:
-    return DomainTargets(**core.shared, read_misplaced=_find_misplaced_label)
+    return DomainTargets(**core.shared, find_misplaced_login=_find_misplaced_label)
 
 
 def _find_misplaced_label(files: Sequence[str], service: str) -> str:
@@ -43,7 +43,7 @@ class DomainWiring:
         self._domains: Domains | None = None
         self.reconfigure(core.config)
         core.events.observers.append(self._handle_event)
-        core.events.watches.append(ProblemWatch("domains' files", self._find_stray_files))
+        core.events.watches.append(ProblemWatch("domains' files", self._find_unused_files))
         if any(map(list_routes, core.containers.list_all())) or self._has_served():
             self._load()
 
@@ -90,7 +90,7 @@ class DomainWiring:
         """Return the state of the domains; [] if the domain service isn't loaded."""
         return await self._domains.describe() if self._domains else []
 
-    async def _find_stray_files(self) -> list[ProblemFinding]:
+    async def _find_unused_files(self) -> list[ProblemFinding]:
         """Return findings for unused domain files; [] if the domain service isn't loaded."""
         return await self._domains.list_unused_file_problems() if self._domains else []
 
@@ -109,7 +109,7 @@ class DomainWiring:
         """Return the domain service. The first call registers its hooks and starts its tasks."""
         if self._domains is None:
             from sampan.engine.domains.conntrack import ConntrackTimeoutRule
-            from sampan.engine.domains.dispatch import Dispatch
+            from sampan.engine.domains.dispatch import UpstreamDispatcher
             from sampan.engine.domains.proxy import DomainProxy
             from sampan.engine.domains.service import Domains
 
@@ -117,7 +117,7 @@ class DomainWiring:
             table = f"{self._core.instance.table}-domains" if writes_rules else ""
             proxy = DomainProxy(self._directory, ConntrackTimeoutRule(table))
             shared = self._core.shared
-            dispatch = Dispatch(**shared, directory=proxy.caddy.directory)
+            dispatch = UpstreamDispatcher(**shared, directory=proxy.caddy.directory)
             self._domains = Domains(
                 **shared, proxy=proxy, dispatch=dispatch, settings=self._settings
             )

@@ -13,4 +13,4 @@ def register_firewall_adviser(core: Core) -> None:
         return [Advice(description, exposure.EXPOSURE_HINT)] if description else []
 
     if not core.config.rootless:
-        core.events.advisers.append(advise)
+        core.events.advice_sources.append(advise)

@@ -19,7 +19,7 @@ def make_container_sockets(
 ) -> ContainerSockets:
     """Create the container socket feature, and register its problem watch."""
     exemptions = SocketExemptions(
-        **core.shared, full=listeners.full, read_misplaced=_find_misplaced_label
+        **core.shared, full_sockets=listeners.full_sockets, read_misplaced=_find_misplaced_label
     )
     core.events.watches.append(ProblemWatch("sockets", exemptions.list_findings))
     return ContainerSockets(

@@ -18,7 +18,7 @@ from contextlib import suppress
 
 from msgspec import Struct, field
 
-from sampan.daemon.containers import ContainerVerbs
+from sampan.daemon.containers import LifecycleOperations
 from sampan.daemon.tasks.file_renewal import list_stale, replace_files
 from sampan.daemon.tasks.images import SharedImages, finish_pull, parse_tagged
 from sampan.daemon.tasks.payloads import Payload, PayloadFiles, render_payloads
@@ -32,7 +32,7 @@ from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError, Unavailable
 from sampan.lib.concurrency.workers import Workers, await_completion
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.tcp_counters import count_accepted
 from sampan.network.service import NodeNetworking
 from sampan.oci.platform import host_platform, is_compatible
@@ -60,9 +60,9 @@ POLL_INTERVAL_S = 5.0  # polling interval, in case an event is lost
 class TaskEngine(Struct, frozen=True, kw_only=True):
     """The parts of the engine that task controllers use."""
 
-    lifecycle: ContainerVerbs
+    lifecycle: LifecycleOperations
     containers: ContainerRegistry
-    shared: SharedImages
+    shared_images: SharedImages
     network: NodeNetworking
     connections: NetworkConnector
     events: EventLog
@@ -81,7 +81,7 @@ def get_task_id(container: Container) -> str:
     return labels.get(f"{LABEL_PREFIX}.task.id", "") if is_task else ""
 
 
-class ContainerController(Collaborator):
+class ContainerController(BaseComponent):
     """Runs one task's container. `node` returns this node as managers last sent it."""
 
     engine: TaskEngine
@@ -142,11 +142,17 @@ class ContainerController(Collaborator):
             return ""
         # Peers serve whatever the tag names now, which may differ from the task's image id.
         has_id = bool(container_spec.get_container_spec(self.task).ImageID)
-        if not is_present and not has_id and await self.engine.shared.fetch(self.task, reference):
+        if (
+            not is_present
+            and not has_id
+            and await self.engine.shared_images.fetch(self.task, reference)
+        ):
             return ""
         credentials = self.dependencies.get_credentials(self.task.service_id)
         login = keychain.parse_auth_header(credentials or None)
-        pull = self.engine.shared.puller.pull_reference(reference, platform=None, credentials=login)
+        pull = self.engine.shared_images.puller.pull_reference(
+            reference, platform=None, credentials=login
+        )
         try:
             await finish_pull(pull)
         except SampanError as error:
@@ -156,7 +162,7 @@ class ContainerController(Collaborator):
             if image_id := await self._fetch_by_id(image):
                 return image_id
             if not await self._is_image_present(image):
-                await self.engine.shared.fetch_archive(self.task)
+                await self.engine.shared_images.fetch_archive(self.task)
             if not await self._is_image_present(image):
                 reason = error.message
                 if isinstance(error, PullDenied) and not credentials:
@@ -176,7 +182,7 @@ class ContainerController(Collaborator):
         image_id = container_spec.get_container_spec(self.task).ImageID
         if not image_id:
             return ""
-        shared = self.engine.shared
+        shared = self.engine.shared_images
         failure = ""
         if not (await self._is_image_present(image_id) and await self._is_image_present(name)):
             failure = await shared.fetch_archive(self.task, by_id=True)
@@ -193,7 +199,7 @@ class ContainerController(Collaborator):
 
     async def _is_image_present(self, image: str) -> bool:
         try:
-            await self.engine.workers.run(self.engine.shared.images.resolve, image)
+            await self.engine.workers.run(self.engine.shared_images.images.resolve, image)
         except SampanError:
             return False
         return True

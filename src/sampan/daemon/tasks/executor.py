@@ -16,7 +16,7 @@ from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.info import SystemInfo
 from sampan.errors import SampanError
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.agent.executor import TaskController
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 START_POLL_INTERVAL_S = 0.2
 
 
-class EngineExecutor(Collaborator):
+class EngineExecutor(BaseComponent):
     """Runs tasks on this engine. `feed` applies network states to the engine's networking."""
 
     engine: TaskEngine

@@ -25,7 +25,7 @@ from sampan.engine.images.tar import Loader, Saver
 from sampan.errors import InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import parse_digest
 from sampan.oci.reference import Reference, parse_reference
@@ -66,12 +66,12 @@ ARCHIVE_READ_TIMEOUT_S = 120.0
 class _Grant(Struct, frozen=True):
     """An expiring grant of the blobs that one node may fetch for one task."""
 
-    top: Descriptor
+    root_manifest: Descriptor
     digests: frozenset[str]
-    until_s: float
+    expires_at_s: float
 
 
-class SharedImages(Collaborator):
+class SharedImages(BaseComponent):
     """Fetches images from other nodes and serves them. `managers` is None outside of a swarm."""
 
     images: ImageStore
@@ -204,13 +204,19 @@ class SharedImages(Collaborator):
         """
         params = call.request.match_info
         grant = await self._get_grant(call.node_id, params["task"])
-        name = grant.top.digest if ":" not in params["name"] else parse_digest(params["name"])
+        name = (
+            grant.root_manifest.digest
+            if ":" not in params["name"]
+            else parse_digest(params["name"])
+        )
         if name not in grant.digests or not await self.workers.run(self.content.has, name):
             raise NotFound(f"{name} isn't on this node, or isn't part of the task's image")
         if params["kind"] != "manifests":
             return web.FileResponse(self.content.path(name))
         descriptor = await self.workers.run(self.images.root_manifests.find_descriptor, name)
-        media_type = descriptor.mediaType if descriptor is not None else grant.top.mediaType
+        media_type = (
+            descriptor.mediaType if descriptor is not None else grant.root_manifest.mediaType
+        )
         body = await self.workers.run(self.content.read, name)
         return web.Response(
             body=body, headers={"Content-Type": media_type, "Docker-Content-Digest": name}
@@ -222,24 +228,26 @@ class SharedImages(Collaborator):
         The grant is cached for GRANT_TTL_S.
         """
         now_s = asyncio.get_running_loop().time()
-        self._grants = {key: grant for key, grant in self._grants.items() if grant.until_s > now_s}
-        permission = self._grants.get((node_id, task_id))
-        if permission is not None:
-            return permission
+        self._grants = {
+            key: grant for key, grant in self._grants.items() if grant.expires_at_s > now_s
+        }
+        cached_grant = self._grants.get((node_id, task_id))
+        if cached_grant is not None:
+            return cached_grant
         if self.managers is None:
             raise NotFound("this node isn't a member")
         image = await self.managers.call(GET_ALLOWED_IMAGE, ImageQuery(task=task_id, node=node_id))
         root, digests = await self.workers.run(self._list_published, image)
-        permission = _Grant(root, digests, now_s + GRANT_TTL_S)
-        self._grants[node_id, task_id] = permission
-        return permission
+        cached_grant = _Grant(root, digests, now_s + GRANT_TTL_S)
+        self._grants[node_id, task_id] = cached_grant
+        return cached_grant
 
     def _list_published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
         """Return an image's root manifest descriptor, and the digests of all its parts.
 
         Raises NotFound if the image has no root manifest: it was never pulled or pushed.
         """
-        root = self.images.resolve_named(image).top
+        root = self.images.resolve_named(image).root_digest
         descriptor = self.images.root_manifests.find_descriptor(root) if root is not None else None
         if root is None or descriptor is None:
             raise NotFound(f"{image} was never published")

@@ -34,7 +34,7 @@ class OverlayFeed:
         """Apply `networks` to this node. Failures are logged, and retried by `run`."""
         async with self._lock:
             self._desired = networks
-            await self._apply_desired(thorough=False)
+            await self._apply_desired(force=False)
 
     async def leave(self) -> None:
         """Remove the swarm's networks; a network with containers is removed after its last one."""
@@ -46,11 +46,11 @@ class OverlayFeed:
             await asyncio.sleep(self._retry_s)
             if self.problems:
                 async with self._lock:
-                    await self._apply_desired(thorough=True)
+                    await self._apply_desired(force=True)
 
-    async def _apply_desired(self, *, thorough: bool) -> None:
+    async def _apply_desired(self, *, force: bool) -> None:
         """Apply the latest network state from the swarm, and log each new problem."""
-        problems = await self._network.apply(make_topology(self._desired), force=thorough)
+        problems = await self._network.apply(make_topology(self._desired), force=force)
         for problem in problems:
             if problem not in self.problems:
                 log.warning(fields("overlay.problem", reason=problem))

@@ -38,7 +38,7 @@ from sampan.swarm.attachments import ATTACH, AttachmentTasks
 from sampan.swarm.components import make_components
 from sampan.swarm.control.events import make_client_event
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
-from sampan.swarm.dispatcher.liveness import Liveness, SessionSource
+from sampan.swarm.dispatcher.liveness import LivenessMonitor, SessionSource
 from sampan.swarm.dispatcher.logs import LogBroker, TaskLogs
 from sampan.swarm.dispatcher.routes import RemoteDispatcher, make_dispatcher_routes
 from sampan.swarm.etcd.external import ExternalEtcd
@@ -82,13 +82,13 @@ class SwarmRoles:
         self._feed = OverlayFeed(engine.network)
         self._clock = SystemClock()
         self._manager_services: _ManagerServices | None = None
-        self.duties = RoleFactories(
+        self.factories = RoleFactories(
             manager=self._make_manager,
             leader=self._make_leader,
             agent=self._make_agent,
             leave=self._leave,
-            exchange=[*engine.moving.routes(), *engine.shared.routes()],
-            external=external,
+            exchange_routes=[*engine.moving.routes(), *engine.shared_images.routes()],
+            external_etcd=external,
         )
 
     def read(
@@ -118,7 +118,7 @@ class SwarmRoles:
         await sweep_tasks(self._engine, frozenset())
         await self._disconnect_containers()
         self._engine.network.attacher = None
-        self._engine.shared.managers = None
+        self._engine.shared_images.managers = None
         await self._engine.moving.leave()
         await self._feed.leave()
         await self._engine.workers.run(partial(shutil.rmtree, self._directory, ignore_errors=True))
@@ -145,7 +145,7 @@ class SwarmRoles:
             store,
             self._clock,
             lambda: _list_other_managers(context, up=True),
-            context.is_store_silent,
+            context.is_store_unresponsive,
         )
         broker = LogBroker(dispatcher.find_session)
         logs = TaskLogs(store, lambda: [broker, *_list_other_managers(context)])
@@ -156,7 +156,7 @@ class SwarmRoles:
             *AttachmentTasks(store).routes(),
             *ImageSources(store).routes(),
             *VolumeLocator(store).list_routes(),
-            self._engine.shared.make_archive_route(store),
+            self._engine.shared_images.make_archive_route(store),
         ]
         services = _ManagerServices(dispatcher, broker, logs, ReplicaView(store, alerts))
         components = [
@@ -187,7 +187,7 @@ class SwarmRoles:
                 *([self._manager_services.dispatcher] if self._manager_services else []),
             ]
 
-        liveness = Liveness(context.store, self._clock, list_claimants)
+        liveness = LivenessMonitor(context.store, self._clock, list_claimants)
         return [liveness, *make_components(context.store, self._clock)]
 
     def _make_agent(self, context: AgentContext) -> SwarmComponent:
@@ -196,12 +196,12 @@ class SwarmRoles:
         Also connects the engine's networking, image sharing and moving volumes to the managers.
         """
         network = self._engine.network
-        caller = self._engine.shared.managers = self._engine.moving.managers = context.caller
+        caller = self._engine.shared_images.managers = self._engine.moving.managers = context.caller
         attacher = network.attacher = SwarmNetworkAttacher(partial(caller.call, ATTACH), network)
         description = describe_engine(self._system.info())
         node = Node(id=context.node_id, spec=NodeSpec(), description=description)
         executor = EngineExecutor(self._engine, self._system, self._feed, node, attacher)
-        records = TaskRecords(context.folder / "tasks", self._engine.workers)
+        records = TaskRecords(context.directory / "tasks", self._engine.workers)
 
         def find_local_link() -> ManagerLink | None:
             services = self._manager_services

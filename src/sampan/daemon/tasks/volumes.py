@@ -31,7 +31,7 @@ from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.swarm import volume_locations
 from sampan.swarm.agent.container_spec import LABEL_PREFIX
 from sampan.swarm.agent.executor import DependencyNotReady
@@ -39,7 +39,12 @@ from sampan.swarm.model import Task
 from sampan.swarm.peer.client import ManagerCaller, NodeUnreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 from sampan.swarm.store.interface import OutOfDate
-from sampan.swarm.volume_locations import REMOVE, VolumeBusy, VolumeFetchSource, VolumeRequest
+from sampan.swarm.volume_locations import (
+    REMOVE_OUTDATED,
+    VolumeBusy,
+    VolumeFetchSource,
+    VolumeRequest,
+)
 from sampan.swarm.volume_moves import map_moving_volumes
 from sampan.volumes.copies import VolumeCopyStore
 from sampan.volumes.model import NoSuchVolume
@@ -83,7 +88,7 @@ class VolumeNameConflict(InvalidArgument):
         )
 
 
-class MovingVolumes(Collaborator):
+class MovingVolumes(BaseComponent):
     """Sends and receives volumes. `managers` is None outside of a swarm."""
 
     copies: VolumeCopyStore
@@ -372,20 +377,20 @@ class MovingVolumes(Collaborator):
         """
         if (volume := self.volumes.find(name)) is not None:
             snapshots = VolumeSnapshots(volume).list_all()
-            if action == REMOVE and not any(snapshot.is_manual for snapshot in snapshots):
+            if action == REMOVE_OUTDATED and not any(snapshot.is_manual for snapshot in snapshots):
                 self.volumes.remove(name)
             else:
                 new_name = f"{name}.left-{gotime.now_ns() // 1_000_000_000}"
                 self.volumes.rename(name, new_name)
                 log.warning(fields("volume.set_aside", volume=name, now=new_name))
-        self.copies.forget(name)
+        self.copies.untrack(name)
         log.info(fields("volume.left", volume=name))
 
     async def leave(self) -> None:
         """Forget the swarm's copies and marks; the volumes remain as local volumes."""
         self.managers = None
         for name in await self.workers.run(self.copies.list_names):
-            await self.workers.run(self.copies.forget, name)
+            await self.workers.run(self.copies.untrack, name)
 
     # --- private ----------------------------------------------------------------------------------
 

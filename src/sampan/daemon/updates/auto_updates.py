@@ -136,7 +136,7 @@ class UpdateWiring:
 
         Creates and wakes the reconnector for the first container that shares a namespace.
         """
-        self._containers.kept_tags.track_container(container)
+        self._containers.retained_tags.track_container(container)
         if container.request is not None:
             self._ensure_updater().handle_created(container)
         if self._reconnector is None and get_namespace_owner(container.host):
@@ -171,7 +171,7 @@ class UpdateWiring:
         from sampan.engine.auto_updates.releases import ReleaseFetcher
 
         return ReleaseChecker(
-            find_logins=lambda: self._config.config_file.with_name("config.json"),
+            get_logins_path=lambda: self._config.config_file.with_name("config.json"),
             projects=self._containers.replacer.histories,
             workers=self._core.workers,
             releases=ReleaseFetcher(self._registries),

@@ -45,7 +45,7 @@ async def start_deploys(
         store=JobStore(core.storage.open_documents("jobs")),
         images=core.storage.images,
         workers=core.workers,
-        put=jobs.put,
+        put_job=jobs.put,
     )
     journal = ChangeJournal(
         **shared,
@@ -58,8 +58,8 @@ async def start_deploys(
         containers=ChangeContainers(
             **shared, replacer=replacer, archives=archives, execs=containers.health.execs
         ),
-        conditions=ChangeConditions(**shared, undoer=replacer.undoer),
-        renamer=Renamer(**shared, networking=replacer.handover.networking),
+        conditions=ChangeConditions(**shared, update_undo=replacer.undoer),
+        renamer=Renamer(**shared, networking=replacer.cutover.networking),
         journal=journal,
         throttle=ReplacementThrottle(core.containers),
         data=DataRollback(**shared, replacer=replacer, data=replacer.watch.data, copier=copier),

@@ -19,7 +19,7 @@ from sampan.engine.images.tag import Tagger
 from sampan.engine.updates.history import ProjectHistories
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
@@ -27,7 +27,7 @@ from sampan.oci.reference import Reference
 from sampan.oci.tags import diagnose_rule, list_allowed_tags
 from sampan.registry.failures import ErrorResponse
 from sampan.registry.keychain import Credentials
-from sampan.registry.resolver import ManifestMissing
+from sampan.registry.resolver import RemoteManifestNotFound
 from sampan.store.images import Image, ImageStore
 from sampan.store.metadata import Documents
 from sampan.wire.extensions.labels import UPDATE
@@ -84,13 +84,13 @@ class RegistryResult(msgspec.Struct, frozen=True):
 RegistryCache = dict[object, RegistryResult]  # caches registry queries for one round
 
 
-class ReleaseChecker(Collaborator, kw_only=True):
+class ReleaseChecker(BaseComponent, kw_only=True):
     """Finds releases, pulls them, and stores each subject's history.
 
-    `find_logins` returns the path of the engine's config.json.
+    `get_logins_path` returns the path of the engine's config.json.
     """
 
-    find_logins: Callable[[], Path]
+    get_logins_path: Callable[[], Path]
     projects: ProjectHistories
     workers: Workers
     releases: ReleaseFetcher
@@ -236,7 +236,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
             tags.pop()
 
     async def _read_credentials(self, name: Reference) -> Credentials:
-        return await self.workers.run(read_credentials, self.find_logins(), name.domain)
+        return await self.workers.run(read_credentials, self.get_logins_path(), name.domain)
 
     async def _list_digests(self, watched: WatchedContainer, image_id: str) -> set[Digest]:
         """Return the sighted digests that resolve locally to the image."""
@@ -292,7 +292,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
     async def pull(self, watched: WatchedContainer, release: Sighting) -> Image:
         """Pull a release by digest for the container's platform, and return the image.
 
-        Re-raises registry errors: a 429 also starts a backoff, and ManifestMissing drops the
+        Re-raises registry errors: a 429 also starts a backoff, and RemoteManifestNotFound drops the
         release from the history in memory.
         """
         current = await self.workers.run(self.images.get, watched.container.image_id)
@@ -303,7 +303,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         except ErrorResponse as error:
             self.releases.record_rate_limit(pinned.domain, error)
             raise
-        except ManifestMissing:
+        except RemoteManifestNotFound:
             history = self.get_history(watched)
             history.sightings = [
                 sighting for sighting in history.sightings if sighting.digest != release.digest

@@ -13,7 +13,7 @@ from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import SampanError, Unavailable
 from sampan.registry.failures import ErrorResponse, Unreachable
 from sampan.store.image_rows import NoSuchImage
-from sampan.store.trees.members import NoSpace, is_full
+from sampan.store.trees.members import NoSpace, is_no_space_error
 
 TRANSIENT_GRACE_S = 86400.0  # after this long, a transient error is reported to the user
 
@@ -67,6 +67,6 @@ def explain_failure(error: ReplaceFailed | MigrationFailed) -> str:
 
 def is_disk_full(error: BaseException | None) -> bool:
     """Return whether a full disk caused the error, so that the release isn't to blame."""
-    if isinstance(error, NoSpace) or (isinstance(error, OSError) and is_full(error)):
+    if isinstance(error, NoSpace) or (isinstance(error, OSError) and is_no_space_error(error)):
         return True
     return error is not None and is_disk_full(error.__cause__)

@@ -88,7 +88,7 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
             return
         request = self.deploys.make_request(key, AUTO_UPDATE, DeployTarget())
         project = self.read_project(first.container)
-        migrations = project.list_migrations(members, first.follows)
+        migrations = project.list_migrations(members, first.tracks_image)
         _check_migrations(project, migrations)
         for member in members:
             await self.workers.run(check_sources, member, member.mounts, with_directories=True)

@@ -27,7 +27,7 @@ class WatchedContainer(Struct, frozen=True):
     def group(self) -> str:
         return f"{self.container.history_key} {self.reference.name}"
 
-    def follows(self, image: str) -> bool:
+    def tracks_image(self, image: str) -> bool:
         """Return whether an image's name has this repository, and a tag that the rule allows."""
         name, tag = _split_tag(image)
         is_matched = self.rule.tags is not None and self.rule.tags.fullmatch(tag) is not None

@@ -29,7 +29,7 @@ from sampan.engine.jobs.store import JobStore
 from sampan.engine.volumes import Volumes, make_volume_view
 from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.web.url_secrets import redact_credentials
 from sampan.wire.extensions.labels import BACKUP_DUMP, BACKUP_RESTORE_TEST, read_labels
 from sampan.wire.recorder.records import Advice
@@ -65,7 +65,7 @@ class BackupStatus(Struct, frozen=True):
     repository: str = ""  # without credentials
 
 
-class BackupCoverage(Collaborator, kw_only=True):
+class BackupCoverage(BaseComponent, kw_only=True):
     results: BackupResults
     volumes: Volumes
     jobs: JobStore
@@ -82,7 +82,7 @@ class BackupCoverage(Collaborator, kw_only=True):
         users = [
             _add_data_paths(_describe_user(user), await data_users.list_mounts(user))
             for user in containers
-            if user.kind.are_data_saved
+            if user.kind.is_data_backed_up
         ]
         jobs = [
             JobDefinition(Name=f"job {stored_job.job.name}", Spec=stored_job.job.spec)
@@ -165,13 +165,14 @@ class BackupCoverage(Collaborator, kw_only=True):
                 source.name,
                 bool(source.volume),
                 sorted(source.users),
-                source.left_out
-                or source.lack
+                source.skip_reason
+                or source.error
                 or state.unsaved.get(source.name, "no backup has it yet"),
-                bool(source.left_out),
+                bool(source.skip_reason),
             )
             for source in sources
-            if source.left_out == REASON_EXCLUDED or not (source.left_out or source.name in saved)
+            if source.skip_reason == REASON_EXCLUDED
+            or not (source.skip_reason or source.name in saved)
         ]
         return BackupStatus(
             bool(settings.repository),
@@ -208,6 +209,6 @@ def _describe_user(container: Container) -> DataUser:
 
 def _add_data_paths(user: DataUser, uses: ResolvedDataMounts) -> DataUser:
     """Return a copy of `user` with the paths that it writes and reads."""
-    written = [escape_non_utf8(use.place.path) for use in uses if use.is_writable]
-    read = [escape_non_utf8(use.place.path) for use in uses if not use.is_writable]
+    written = [escape_non_utf8(use.location.path) for use in uses if use.is_writable]
+    read = [escape_non_utf8(use.location.path) for use in uses if not use.is_writable]
     return replace(user, written=written, read=read)

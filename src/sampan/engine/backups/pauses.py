@@ -37,7 +37,7 @@ class BackupPauses(Pauser, kw_only=True):
                 yield msgspec.json.encode(list(hold.pids.values())) + b"\n"
                 await asyncio.sleep(request.limit_s)  # enforced here, in case the job hangs
                 if ids or await self.claims.users.list_possible_writers(locations):
-                    hold.broken = "it wasn't read in time (--max-pause)"
+                    hold.failure = "it wasn't read in time (--max-pause)"
             await asyncio.Event().wait()
         finally:
             self._holds.pop(request.name, None)
@@ -77,7 +77,7 @@ class BackupPauses(Pauser, kw_only=True):
 
         An unknown name counts as a pause that has ended early.
         """
-        return self._holds[name].broken if name in self._holds else "its pause has ended early"
+        return self._holds[name].failure if name in self._holds else "its pause has ended early"
 
     async def wait_for_update(self, name: str) -> None:
         """Wait up to `CLAIM_TIMEOUT_S` until the named container is not being replaced."""

@@ -18,7 +18,7 @@ from sampan.engine.backups.restore_record import RestoreRecord
 from sampan.engine.backups.restore_store import RestoreStore
 from sampan.engine.backups.results import BackupResults
 from sampan.errors import SystemFailed
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 _MAX_ATTEMPTS = 3  # without progress: the restore itself may be what brings the engine down
 _BLOCKED_HINT = (
@@ -50,7 +50,7 @@ class _Attempt(Struct):
     aborted: AbortedRestore | None = None  # once the abort is stored
 
 
-class RestoreRunner(Collaborator, kw_only=True):
+class RestoreRunner(BaseComponent, kw_only=True):
     results: BackupResults
     store: RestoreStore
     exclude_other_jobs: Callable[[], AbstractAsyncContextManager[None]]

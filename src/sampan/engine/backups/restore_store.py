@@ -35,7 +35,7 @@ class RestoreStore:
         self._results = results
         self._jobs = jobs
         self._write_lock = asyncio.Lock()
-        self._review_lock = asyncio.Lock()  # an older list of jobs would show a new job as removed
+        self._refresh_lock = asyncio.Lock()  # an older list of jobs would show a new job as removed
         self.records: list[RestoreRecord] = []
 
     async def load(self) -> None:
@@ -139,7 +139,7 @@ class RestoreStore:
         """Forget the containers and jobs that a restore no longer has to start; ignore OSError."""
         if not any(record.starts for record in self.records):
             return
-        async with self._review_lock:
+        async with self._refresh_lock:
             stored_jobs = await self._results.workers.run(self._jobs.load)
             jobs = [stored.job for stored in stored_jobs]
             unstarted = {f"job {job.name}": job.id if job.paused else None for job in jobs}

@@ -113,7 +113,7 @@ class BackupService:
             self._is_active = True
             problems = RestoreProblems(self.restores)
             self._results.events.watches.append(problems.watch)
-            self._results.events.advisers.append(problems.list_advice)
+            self._results.events.advice_sources.append(problems.list_advice)
             with caused_by(BACKUP, persistent=True):
                 await self._listen(listener)
             self._results.background.spawn(self._run_schedule(), what="backup schedule")

@@ -112,14 +112,14 @@ class DataSource(Struct, kw_only=True):
     volume: str = ""
     names: set[str] = set()
     users: set[str] = set()
-    is_wanted: bool = False
-    is_needed: bool = False
-    is_expected: bool = False
-    left_out: str = ""
-    lack: str = ""
+    is_selected: bool = False
+    must_exist: bool = False
+    has_no_size_limit: bool = False
+    skip_reason: str = ""
+    error: str = ""
     excluded: list[str] = []
     patterns: list[str] = []
-    idle_patterns: set[str] = set()
+    ignored_patterns: set[str] = set()
 
     @property
     def name(self) -> str:
@@ -234,7 +234,7 @@ def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSourc
         finder.add_user(user)
     finder.add_site_files(engine.server.domains_folder, engine.users)
     for path in settings.include:
-        finder.add_path(path, is_wanted=True).is_needed = True
+        finder.add_path(path, is_selected=True).must_exist = True
     return finder.finish()
 
 
@@ -248,18 +248,18 @@ class _SourceFinder:
         self._label_exclusions: set[str] = set()  # the paths that containers' labels exclude
         mounts = [(mount.Name, user.is_passing) for user in engine.users for mount in user.mounts]
         self._ephemeral_volumes = {
-            name for name, is_passing in mounts if (name, False) not in mounts
+            name for name, is_ephemeral in mounts if (name, False) not in mounts
         }
         self._used_volumes = {name for name, _ in mounts}
         self._written = list_mounted(engine, engine.users, writable_only=True)
         self._projects = ProjectFileFinder(self._written)
 
-    def add_path(self, name: str, *, is_wanted: bool) -> DataSource:
+    def add_path(self, name: str, *, is_selected: bool) -> DataSource:
         """Return the source for the resolved path, adding it if needed, with `name` as an alias."""
         path = os.path.realpath(name)
         source = self._paths.setdefault(path, DataSource(path=path))
         source.names.add(name)
-        source.is_wanted |= is_wanted
+        source.is_selected |= is_selected
         return source
 
     def add_volume(self, volume: VolumeView) -> None:
@@ -277,12 +277,12 @@ class _SourceFinder:
             return
         is_excluded = labels.get(BACKUP) == "false" or name in self._settings.exclude
         if (directory := find_bound_directory(options)) and not is_excluded:
-            source = self.add_path(directory, is_wanted=name not in self._used_volumes)
+            source = self.add_path(directory, is_selected=name not in self._used_volumes)
         else:
             path = os.path.realpath(volume.Mountpoint)
-            source = DataSource(path=path, volume=name, is_wanted=name not in self._used_volumes)
-            source.left_out = REASON_EXCLUDED if is_excluded else ""
-            source.lack = f"it is on {options['device']}" if directory is None else ""
+            source = DataSource(path=path, volume=name, is_selected=name not in self._used_volumes)
+            source.skip_reason = REASON_EXCLUDED if is_excluded else ""
+            source.error = f"it is on {options['device']}" if directory is None else ""
         source.names.add(volume.Mountpoint)
         self._volumes[name] = source
 
@@ -300,15 +300,15 @@ class _SourceFinder:
         sources = []
         for mount in user.mounts:
             if mount.Type == "bind":
-                source = self.add_path(mount.Source, is_wanted=False)
+                source = self.add_path(mount.Source, is_selected=False)
             elif mount.Name in self._volumes:
                 source = self._volumes[mount.Name]
             else:
                 continue
             sources.append(source)
             if not is_within(destination := mount.Destination, excluded):
-                source.is_wanted |= is_saved or mount.Type == "volume"
-                source.is_needed |= user.has_run and not (user.is_passing or user.has_long_ended)
+                source.is_selected |= is_saved or mount.Type == "volume"
+                source.must_exist |= user.has_run and not (user.is_passing or user.has_long_ended)
             suffixes = (
                 path.removeprefix(destination)
                 for path in excluded
@@ -316,7 +316,7 @@ class _SourceFinder:
             )
             for suffix in suffixes:
                 if is_pattern(suffix) and not os.path.lexists(source.path + suffix):
-                    source.idle_patterns.add(escape_non_utf8(source.path + suffix))
+                    source.ignored_patterns.add(escape_non_utf8(source.path + suffix))
                 else:
                     self._label_exclusions.add(source.path + suffix)
         if is_saved and directory != "/":
@@ -325,11 +325,11 @@ class _SourceFinder:
             )
             for file in list_compose_files(user.labels):
                 if not os.path.exists(file):
-                    sources.append(self.add_path(file, is_wanted=True))
-                    sources[-1].left_out = REASON_REMOTE_COMPOSE_FILE
+                    sources.append(self.add_path(file, is_selected=True))
+                    sources[-1].skip_reason = REASON_REMOTE_COMPOSE_FILE
         for source in sources:
             source.users.add(user.name)
-            source.is_expected |= directory != "/" and is_within(source.path, [directory])
+            source.has_no_size_limit |= directory != "/" and is_within(source.path, [directory])
 
     def _add_project_file(self, name: str) -> DataSource:
         """Add a project file; mark it unsavable if a container may have redirected its path."""
@@ -337,9 +337,9 @@ class _SourceFinder:
         path = os.path.realpath(name)
         confirmed = [*self._settings.include, *self._settings.exclude]
         if not link or is_within(path, map(os.path.realpath, confirmed)):
-            return self.add_path(name, is_wanted=True)
-        source = self._paths.setdefault(link, DataSource(path=link, is_wanted=True))
-        source.lack = (
+            return self.add_path(name, is_selected=True)
+        source = self._paths.setdefault(link, DataSource(path=link, is_selected=True))
+        source.error = (
             "it is a symlink that points out of a directory that containers write to: to back up "
             f"{path}, add it with --include"
         )
@@ -371,15 +371,17 @@ class _SourceFinder:
             sources.append(source := pending.pop())
             path = source.path
             is_included = is_within(source.path, include)
-            source.is_wanted |= is_included
-            source.is_expected |= is_included
+            source.is_selected |= is_included
+            source.has_no_size_limit |= is_included
             is_forced = is_included and (os.path.isdir(path) or os.path.isfile(path))
             if is_within(path, self._forbidden) or (is_system_path(path) and not is_forced):
-                source.left_out = REASON_SYSTEM
-            elif source.is_wanted and is_within(self._data_root, [path]):
-                source.left_out = "holds the data root, so its other entries are saved one by one"
+                source.skip_reason = REASON_SYSTEM
+            elif source.is_selected and is_within(self._data_root, [path]):
+                source.skip_reason = (
+                    "holds the data root, so its other entries are saved one by one"
+                )
                 pending += self._split(source)
-        wanted_paths = [source.path for source in sources if source.is_wanted]
+        wanted_paths = [source.path for source in sources if source.is_selected]
         label_exclusions = [
             path
             for path in self._label_exclusions
@@ -393,7 +395,7 @@ class _SourceFinder:
     def _apply_exclusions(
         self, source: DataSource, excluded: list[str], label_exclusions: list[str]
     ) -> None:
-        """Set the source's `left_out`, `excluded` and `patterns` from the settings and labels.
+        """Set the source's `skip_reason`, `excluded` and `patterns` from the settings and labels.
 
         A source that isn't selected is excluded too. For a volume, absolute exclusions count only
         inside the data root.
@@ -406,9 +408,9 @@ class _SourceFinder:
         patterns: set[str] = set()
         for pattern in filter(is_pattern, excluded):
             patterns |= narrow_pattern(pattern, source.path)
-        is_excluded = not source.is_wanted or is_within(source.path, paths) or "" in patterns
-        if is_excluded and source.left_out in {"", REASON_REMOTE_COMPOSE_FILE}:
-            source.left_out = REASON_EXCLUDED
+        is_excluded = not source.is_selected or is_within(source.path, paths) or "" in patterns
+        if is_excluded and source.skip_reason in {"", REASON_REMOTE_COMPOSE_FILE}:
+            source.skip_reason = REASON_EXCLUDED
         source.excluded = sorted(
             {path for path in paths + label_exclusions if is_within(path, [source.path])}
         )
@@ -418,7 +420,7 @@ class _SourceFinder:
         """Add and yield a source for each entry of a directory, except known ones and symlinks."""
         for entry in Path(source.path).iterdir():
             if not entry.is_symlink() and str(entry) not in self._paths:
-                part = self.add_path(str(entry), is_wanted=True)
+                part = self.add_path(str(entry), is_selected=True)
                 part.users = source.users
                 yield part
 
@@ -428,12 +430,12 @@ def _mark_invalid_path(source: DataSource) -> None:
 
     A missing source that no container needs is marked as left out. A non-UTF-8 path is escaped.
     """
-    if not (source.left_out or os.path.exists(source.path)):
+    if not (source.skip_reason or os.path.exists(source.path)):
         users = ", ".join(sorted(source.users))
-        source.lack = "it doesn't exist" + (f": create it, or remove {users}" if users else "")
-        source.left_out = "" if source.is_needed else REASON_MISSING
+        source.error = "it doesn't exist" + (f": create it, or remove {users}" if users else "")
+        source.skip_reason = "" if source.must_exist else REASON_MISSING
     text = escape_non_utf8(source.path)
     if text != source.path:
         source.path = text  # our records are JSON
         source.excluded = []
-        source.lack = "its path isn't UTF-8: rename the directory"
+        source.error = "its path isn't UTF-8: rename the directory"

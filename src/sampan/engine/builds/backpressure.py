@@ -9,7 +9,7 @@ from collections.abc import Callable
 STALL_TIMEOUT_S = 30.0
 
 
-class ReaderPace:
+class ReaderBackpressure:
     """Backpressure from one reader. `is_stalled`: it has read nothing for `STALL_TIMEOUT_S`."""
 
     def __init__(self) -> None:

@@ -12,7 +12,7 @@ from sampan.engine.builds.source_policy import SourceImageMetadata, SourcePolicy
 from sampan.engine.images.remote.pull import Puller
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci import image_config
 from sampan.oci.platform import Platform, PlatformMismatch, is_compatible
 from sampan.oci.reference import Reference, parse_reference
@@ -40,7 +40,7 @@ class RequestCredentials:
         return select_credentials(self._keychain, domain)
 
 
-class BaseImageResolver(Collaborator, kw_only=True):
+class BaseImageResolver(BaseComponent, kw_only=True):
     """Finds or pulls base images, with the credentials of one build (ops.source.BaseImages).
 
     With `verify_layers`, a pull reuses local layers only after verifying that the registry has
@@ -116,7 +116,7 @@ class BaseImageResolver(Collaborator, kw_only=True):
         async for message in stream:
             if "error" in message:
                 raise BasePullFailed(str(message["error"]))
-            emit(progress.Pulling(message))
+            emit(progress.PullProgress(message))
             await emit.ready()
 
 

@@ -271,7 +271,7 @@ def matches_filters(record: CacheRecord, filters: Filters) -> bool:
             return False
     return (
         filters.match_labels({})
-        and filters.match_no_labels({})
+        and filters.match_negated_labels({})
         and any(map(record.id.startswith, filters.get("id") or [""]))
         and filters.match_exact("type", record.kind)
         and any(pattern in record.description for pattern in filters.get("description") or [""])

@@ -35,7 +35,7 @@ class EventRenderer:
         match event:
             case progress.ProgramOutput():
                 yield from self._render_output(event)
-            case progress.Pulling():
+            case progress.PullProgress():
                 yield dict(event.message)
             case progress.StageFinished():
                 yield {"aux": {"ID": event.image_id}}
@@ -58,15 +58,15 @@ def _render_text(event: progress.Event) -> str:
             return f"Step {event.number}/{event.total} : {event.text}\n"
         case progress.CacheUsed():
             return " ---> Using cache\n"
-        case progress.Running():
+        case progress.StepContainerStarted():
             return f" ---> Running in {shorten_id(event.id)}\n"
-        case progress.RunEnded():
+        case progress.StepContainerRemoved():
             return f" ---> Removed intermediate container {shorten_id(event.id)}\n"
         case progress.StepResult():
             return f" ---> {shorten_id(event.image_id)}\n"
-        case progress.Triggers():
+        case progress.TriggersStarted():
             return f"# Executing {event.count} build trigger{'s' if event.count > 1 else ''}\n"
-        case progress.LintFound():
+        case progress.LintReported():
             line = event.where.first_line
             return f"[Warning] {event.rule}: {event.message} (line {line})\n"
         case progress.UserNotice():

@@ -43,7 +43,7 @@ def parse_compression_options(options: Mapping[str, str], *, is_oci: bool = True
     return LayerFormat(
         compression,
         _parse_level(options.get("compression-level", ""), name, _MAX_LEVELS[compression]),
-        forces=BOOLEANS[force],
+        force_compression=BOOLEANS[force],
         is_oci=is_oci,
     )
 

@@ -95,7 +95,7 @@ class BuildExecutor:
     ) -> None:
         self.slots = slots
         self._networks = networks
-        self._find_process = find_process
+        self._get_pid = find_process
         self._host_limits = host_limits
         self._layout = layout
         self._seccomp = SeccompResolver(host_limits=host_limits, programs=programs)
@@ -134,7 +134,7 @@ class BuildExecutor:
     async def _open_session(self, host: HostSettings) -> AsyncIterator[StepSession]:
         """Yield a session whose network is created on first use, and removed on exit."""
         make_netns = self._userns.create_netns if self._userns else None
-        network = BuildNetwork(self._networks, host, self._find_process, make_netns)
+        network = BuildNetwork(self._networks, host, self._get_pid, make_netns)
         try:
             yield _Session(self, host, network)
         finally:
@@ -148,7 +148,7 @@ class BuildExecutor:
         Joins the build's network, and sends the output to `output`. Raises a launch error if the
         process cannot start. Cancellation kills the container.
         """
-        host = _merge_step_settings(host, step.own)
+        host = _merge_step_settings(host, step.overrides)
         step_network = await network.join(step.network)
         async with self._reserve_bundle(step) as (bundle, mapped_step):
             await self._workers.run(
@@ -177,14 +177,14 @@ class BuildExecutor:
             self._write_bundle(
                 bundle,
                 first_step,
-                _merge_step_settings(host, first_step.own),
+                _merge_step_settings(host, first_step.overrides),
                 network,
                 step_network,
             )
             return bundle
 
         def describe_process(exec_step: ExecStep) -> dict[str, Any]:
-            settings = _merge_step_settings(host, exec_step.own)
+            settings = _merge_step_settings(host, exec_step.overrides)
             return build_process(self._make_spec_input(exec_step, settings, step_network, ()))
 
         async with self._reserve_bundle(step) as (bundle, mapped_step):
@@ -279,7 +279,7 @@ class BuildExecutor:
             args=step.argv,
             env=tuple(f"{name}={value}" for name, value in env.items()),
             rootfs=str(step.rootfs),
-            facts=self._host_limits,
+            host_limits=self._host_limits,
             cgroup_path=self._get_cgroup_path(step.id, host.CgroupParent),
             cwd=step.cwd,
             uid=user.uid,
@@ -324,14 +324,14 @@ class BuildExecutor:
                 "--bundle",
                 str(bundle),
                 step.id,
-                stdin=null_fd if step.talk is None else PIPE,
+                stdin=null_fd if step.stdio_handler is None else PIPE,
                 stdout=PIPE,
                 stderr=PIPE,
                 env=_RUNTIME_ENV,
             )
         finally:
             os.close(null_fd)
-        pump = OutputPump(process, output, step.talk)
+        pump = OutputPump(process, output, step.stdio_handler)
         try:
             code = await pump.run()
         except BaseException:
@@ -382,11 +382,11 @@ def _choose_hostname(step: ExecStep) -> str:
 def _convert_mount(mount: StepMount) -> SpecMount:
     """Convert a step's mount to an OCI bind mount, or without a source to a tmpfs.
 
-    A `guarded` mount gets nosuid, nodev and noexec; a tmpfs always has the first two.
+    A `restricted` mount gets nosuid, nodev and noexec; a tmpfs always has the first two.
     """
     options = [
         *(("ro",) if mount.readonly else ()),
-        *(_RESTRICTED_OPTIONS if mount.guarded else ()),
+        *(_RESTRICTED_OPTIONS if mount.restricted else ()),
     ]
     if mount.source is None:
         size = (f"size={mount.size_bytes}",) if mount.size_bytes else ()
@@ -404,10 +404,10 @@ class _Session(Struct, frozen=True):
     async def run(self, step: ExecStep, output: OnOutput) -> int:
         """Run a build step once a slot is free, and return its exit code.
 
-        A frontend, which has `talk`, takes no slot.
+        A frontend, which has `stdio_handler`, takes no slot.
         """
         # A frontend waits for the steps that it starts, so holding a slot could deadlock.
-        async with self.executor.slots.acquire() if step.talk is None else nullcontext():
+        async with self.executor.slots.acquire() if step.stdio_handler is None else nullcontext():
             return await self.executor.run(step, self.host, self.network, output)
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[InteractiveContainer]:

@@ -15,9 +15,9 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 
 from sampan.builder import progress
-from sampan.engine.builds.backpressure import ReaderPace
+from sampan.engine.builds.backpressure import ReaderBackpressure
 from sampan.engine.builds.classic_stream import EventRenderer, Message, make_error_message
-from sampan.engine.images.progress import StorageFailed
+from sampan.engine.images.progress import StorageError
 from sampan.errors import Internal, SampanError
 from sampan.lib.concurrency.tasks import read_while_running
 
@@ -42,7 +42,7 @@ class ClassicProgress:
         self._suppressed: deque[Message] = deque(maxlen=_MAX_QUIET_MESSAGES)
         self._queue: deque[Message] = deque()
         self._changed = asyncio.Event()
-        self._pace = ReaderPace()
+        self._backpressure = ReaderBackpressure()
         self._unread_bytes = 0
         self._is_dropping = False
         self._started = False  # a message was read
@@ -66,7 +66,7 @@ class ClassicProgress:
         While the reader is stalled, process output is replaced by a single notice.
         """
         if isinstance(event, progress.ProgramOutput):
-            was_dropping, self._is_dropping = self._is_dropping, self._pace.is_stalled
+            was_dropping, self._is_dropping = self._is_dropping, self._backpressure.is_stalled
             if self._is_dropping:
                 if was_dropping:
                     return
@@ -86,7 +86,7 @@ class ClassicProgress:
 
     async def ready(self) -> None:
         """Wait while the client has too many bytes of messages still to read."""
-        await self._pace.wait_while(lambda: self._unread_bytes > _MAX_UNREAD_BYTES)
+        await self._backpressure.wait_while(lambda: self._unread_bytes > _MAX_UNREAD_BYTES)
 
     def put(self, message: Message) -> None:
         """Queue a message for the reader, even in a quiet build."""
@@ -121,7 +121,7 @@ class ClassicProgress:
             while self._queue:
                 self._started = True
                 self._unread_bytes -= _estimate_size(self._queue[0])
-                self._pace.record_read()
+                self._backpressure.record_read()
                 yield self._queue.popleft()
             if self._closed:
                 return
@@ -221,13 +221,13 @@ def stream_build(
 
 
 async def _convert_failures(work: Awaitable[None]) -> None:
-    """Await `work`; raise StorageFailed for an OSError, and log a bug and raise Internal."""
+    """Await `work`; raise StorageError for an OSError, and log a bug and raise Internal."""
     try:
         await work
     except SampanError:
         raise
     except OSError as error:
-        raise StorageFailed(what="build", error=error) from error
+        raise StorageError(what="build", error=error) from error
     except Exception as error:
         log.exception("build failed unexpectedly")
         raise Internal(f"build: {type(error).__name__}") from error

@@ -20,7 +20,7 @@ from sampan.errors import Cancelled, Conflict
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import random_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.runtime.exec_task import MAX_TERMINAL_SIZE, ExecTask
 from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.runtimes import OciRuntime
@@ -38,7 +38,7 @@ class GatewayContainerExited(Conflict):
         super().__init__("the container's main process has exited")
 
 
-class BuildTasks(Collaborator, kw_only=True):
+class BuildTasks(BaseComponent, kw_only=True):
     """The monitored tasks of build containers. `root` is <exec root>/build/tasks."""
 
     tasks: TaskService
@@ -68,7 +68,7 @@ class BuildTasks(Collaborator, kw_only=True):
                 await self.tasks.discard(spec)
 
 
-class MonitoredContainer(Collaborator):
+class MonitoredContainer(BaseComponent):
     """A build container that runs under a monitor (executor.InteractiveContainer).
 
     `step` has the settings that its processes share.
@@ -96,7 +96,7 @@ class MonitoredContainer(Collaborator):
             env=step.env,
             cwd=step.cwd,
             user=step.user,
-            own=step.own,
+            overrides=step.overrides,
             terminal=step.terminal,
         )
         async with self._lock:

@@ -58,7 +58,7 @@ class StepNetwork(Struct, frozen=True):
 
     namespace: str
     addresses: tuple[str, ...] = ()
-    embedded: bool = False
+    has_embedded_dns: bool = False
     files: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -125,7 +125,7 @@ class BuildNetwork:
             "hostname": files.render_hostname(hostname),
             "hosts": hosts,
             "resolv.conf": files.render_resolv_conf(
-                read_host_resolv_conf(), embedded=step_network.embedded
+                read_host_resolv_conf(), embedded=step_network.has_embedded_dns
             ),
             **step_network.files,
         }

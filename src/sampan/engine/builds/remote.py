@@ -12,7 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 import aiohttp
 
-from sampan.builder.files.remote_sources import Downloaded, digest_file
+from sampan.builder.files.remote_sources import DownloadedFile, digest_file
 from sampan.builder.git_url import GitUrl, parse_git_url
 from sampan.builder.secrets import ClientSecrets
 from sampan.engine.builds.credentials import find_http_authorization
@@ -30,7 +30,7 @@ CONNECT_TIMEOUT_S = 30.0
 READ_TIMEOUT_S = 300.0
 
 
-class RemoteFailed(Unavailable):
+class RemoteFetchError(Unavailable):
     def __init__(self, url: str, reason: str) -> None:
         super().__init__(redact_credentials(f'Get "{url}": {reason}'))
 
@@ -57,16 +57,16 @@ class UrlDownloader:
         self._client_secrets = client_secrets or ClientSecrets()
         self._clones = GitClones(scratch, workers, self._client_secrets)
 
-    async def download(self, url: str) -> Downloaded:
+    async def download(self, url: str) -> DownloadedFile:
         """Download a URL into the scratch directory; the mtime is its Last-Modified time, or 0.
-        Raises InvalidArgument if the URL has no file name, SourceDenied or RemoteFailed.
+        Raises InvalidArgument if the URL has no file name, SourceDenied or RemoteFetchError.
         """
         name = unquote(posixpath.basename(urlsplit(url).path))
         if name in {"", ".", ".."} or "/" in name or "\0" in name:
             raise InvalidArgument(f"cannot determine filename from url: {redact_credentials(url)}")
         path = self._scratch / f"download-{random_id()[:12]}"
         modified = await self._fetch_if_allowed(url, path)
-        return Downloaded(path, name, path.stat().st_size, _parse_time_ns(modified))
+        return DownloadedFile(path, name, path.stat().st_size, _parse_time_ns(modified))
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
         """Check the source policy, clone the repository, and return the requested directory.
@@ -120,8 +120,8 @@ class UrlDownloader:
     async def _fetch(self, url: str, path: Path) -> str:
         """Download a URL to `path`, and return its Last-Modified header or "".
 
-        Authorizes with the client's secret for the host, if any. Raises RemoteFailed, also for a
-        status of 400 or more.
+        Authorizes with the client's secret for the host, if any. Raises RemoteFetchError, also for
+        a status of 400 or more.
         """
         authorization = await find_http_authorization(self._client_secrets.secrets, url)
         timeout = aiohttp.ClientTimeout(
@@ -130,13 +130,13 @@ class UrlDownloader:
         try:
             async with open_url(url, timeout, authorization=authorization) as response:
                 if response.status >= 400:
-                    raise RemoteFailed(url, f"status {response.status} {response.reason}")
+                    raise RemoteFetchError(url, f"status {response.status} {response.reason}")
                 with path.open("wb") as out:
                     async for chunk in read_chunks(response):
                         await self._workers.run(out.write, chunk)
                 return response.headers.get("Last-Modified", "")
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise RemoteFailed(url, describe_failure(error)) from error
+            raise RemoteFetchError(url, describe_failure(error)) from error
 
 
 def _parse_time_ns(modified: str) -> int:

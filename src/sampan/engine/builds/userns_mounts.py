@@ -40,7 +40,7 @@ class StepUsernsMounts:
         """
         mapped_mounts = []
         for number, mount in enumerate(mounts):
-            if mount.source is not None and not mount.shifted:
+            if mount.source is not None and not mount.id_mapped:
                 mount_point = directory / str(number)
                 if mount.source.is_dir():
                     mount_point.mkdir()

@@ -25,7 +25,7 @@ class RunEnvironment(Struct, frozen=True):
     """The mounts of a run that is about to start, and its endpoint for published ports."""
 
     mounts: tuple[MountPoint, ...]
-    outward: SandboxEndpoint | None
+    port_endpoint: SandboxEndpoint | None
 
 
 class ContainerFeature(ContainerOperation):

@@ -25,8 +25,8 @@ class ContainerKind(Struct, frozen=True):
     """One row of the table of kinds."""
 
     name: str
-    is_saved: bool  # backups include its definition; the engine may stop and restart it
-    are_data_saved: bool  # backups include its volumes and bind mounts
+    is_backed_up: bool  # backups include its definition; the engine may stop and restart it
+    is_data_backed_up: bool  # backups include its volumes and bind mounts
     is_trashed: bool  # a client's removal moves it to the trash
     is_updated: bool  # an update may replace it
     is_alerted: bool  # its failure is reported as a problem

@@ -9,7 +9,7 @@ from sampan.engine.containers.record import Container, make_event_attributes
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 
 class OperationDependencies(TypedDict):
@@ -22,7 +22,7 @@ class OperationDependencies(TypedDict):
     workers: Workers
 
 
-class ContainerOperation(Collaborator, kw_only=True):
+class ContainerOperation(BaseComponent, kw_only=True):
     """Base class of container operations, with the fields of `OperationDependencies`."""
 
     registry: ContainerRegistry

@@ -31,10 +31,10 @@ class ContainerPaths(Struct, frozen=True):
     data_root: Path
     exec_root: Path
     cgroup_parent: str = "/sampan"  # one per daemon instance
-    by_systemd: bool = False  # whether systemd creates the containers' cgroups
+    uses_systemd: bool = False  # whether systemd creates the containers' cgroups
 
     @property
-    def homes(self) -> Path:
+    def containers_dir(self) -> Path:
         """The parent of all containers' persistent directories."""
         return _join(self.data_root, "containers")
 
@@ -58,21 +58,21 @@ class ContainerPaths(Struct, frozen=True):
         """Return the mount point of the image that is the container's mount at `index`."""
         return self.image_mounts / identifier / str(index)
 
-    def home(self, identifier: ContainerId) -> Path:
+    def container_dir(self, identifier: ContainerId) -> Path:
         """Return the container's persistent directory, with its log and its /etc files."""
-        return _join(self.homes, identifier)
+        return _join(self.containers_dir, identifier)
 
     def log(self, identifier: ContainerId) -> Path:
-        return _join(self.home(identifier), f"{identifier}-json.log")
+        return _join(self.container_dir(identifier), f"{identifier}-json.log")
 
     def hostname(self, identifier: ContainerId) -> Path:
-        return _join(self.home(identifier), "hostname")
+        return _join(self.container_dir(identifier), "hostname")
 
     def hosts(self, identifier: ContainerId) -> Path:
-        return _join(self.home(identifier), "hosts")
+        return _join(self.container_dir(identifier), "hosts")
 
     def resolv_conf(self, identifier: ContainerId) -> Path:
-        return _join(self.home(identifier), "resolv.conf")
+        return _join(self.container_dir(identifier), "resolv.conf")
 
     def task_dir(self, identifier: ContainerId) -> Path:
         return _join(self.task_dirs, identifier)
@@ -88,7 +88,7 @@ class ContainerPaths(Struct, frozen=True):
 
         Without a `parent`, it is in systemd's default slice, or else `<cgroup_parent>/docker/<id>`.
         """
-        if self.by_systemd and not parent:
+        if self.uses_systemd and not parent:
             parent = scopes.DEFAULT_SLICE
         # Netdata and other tools recognize containers by `docker/ID` in the path.
         return self.step_cgroup(identifier, parent or f"{self.cgroup_parent}/docker")
@@ -96,9 +96,9 @@ class ContainerPaths(Struct, frozen=True):
     def step_cgroup(self, name: str, parent: str) -> str:
         """Return the cgroup of a build step, below `parent` or else `cgroup_parent`.
 
-        It is a systemd scope only if `by_systemd` is set and `parent` is a slice.
+        It is a systemd scope only if `uses_systemd` is set and `parent` is a slice.
         """
-        if self.by_systemd and scopes.is_slice(parent):
+        if self.uses_systemd and scopes.is_slice(parent):
             return scopes.make_scope_path(parent, name)
         return join_group(parent or self.cgroup_parent, name)
 

@@ -40,7 +40,7 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         return [
             container
             for container in self.registry.list()
-            if container.kind.is_saved and not container.state.removing
+            if container.kind.is_backed_up and not container.state.removing
         ]
 
     async def export(self, container: Container) -> ContainerDefinition:
@@ -121,7 +121,7 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         Blocks. For a Compose container stored by an earlier version, also detects the injected
         files in its writable layer.
         """
-        files = injected.read_files(self.paths.home(container.id))
+        files = injected.read_files(self.paths.container_dir(container.id))
         user_config = container.own_config or self._recover_settings(container)
         if not container.own_config and f"{COMPOSE_PREFIX}service" in container.explicit_labels:
             with suppress(NotFound, FileNotFoundError):  # the container is being removed
@@ -243,7 +243,7 @@ async def plan_from_definition(
         mounts=tuple(plan.point for plan in mounts),
         is_socket_checked=new.is_socket_checked and sources == requested,
     )
-    inject = partial(_inject, definition.Files, new, creator.paths.home(new.id))
+    inject = partial(_inject, definition.Files, new, creator.paths.container_dir(new.id))
     return replace(planned, container=new, mounts=mounts, fill=inject if definition.Files else None)
 
 

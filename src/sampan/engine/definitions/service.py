@@ -20,7 +20,7 @@ from sampan.engine.networks import LocalNetworks, describe_network
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.text.textfile import decode_text
 from sampan.wire.filters import Filters
 
@@ -32,7 +32,7 @@ class UpdateState(Protocol):
     async def restore(self, documents: UpdateDocuments) -> None: ...
 
 
-class DefinitionService(Collaborator, kw_only=True):
+class DefinitionService(BaseComponent, kw_only=True):
     """Exports and imports definitions. `logins` is the path of the engine's config.json."""
 
     containers: ContainerDefinitions
@@ -40,7 +40,7 @@ class DefinitionService(Collaborator, kw_only=True):
     networks: LocalNetworks
     jobs: JobStore
     create_job: Callable[[JobDefinition], Awaitable[object]]
-    logins: Path
+    docker_config_path: Path
     updates: UpdateState
 
     async def export(self, names: Collection[str] = ()) -> EngineDefinitions:
@@ -116,16 +116,20 @@ class DefinitionService(Collaborator, kw_only=True):
         Blocks. Raises InvalidArgument if the file is unreadable or malformed.
         """
         try:
-            text = decode_text(self.logins.read_bytes()).strip() or "{}"
+            text = decode_text(self.docker_config_path.read_bytes()).strip() or "{}"
             config = msgspec.json.decode(text, type=dict[str, object])
             return config, msgspec.convert(config.get("auths") or {}, RegistryAuths)
         except FileNotFoundError:
             return {}, {}
         except (OSError, ValueError, msgspec.DecodeError) as error:
-            raise InvalidArgument(f"cannot read the logins in {self.logins}: {error}") from error
+            raise InvalidArgument(
+                f"cannot read the logins in {self.docker_config_path}: {error}"
+            ) from error
 
     def _add_logins(self, logins: RegistryAuths) -> None:
         """Add registry logins to config.json; existing logins take precedence. Blocks."""
         config, existing = self._read_logins()
-        self.logins.parent.mkdir(parents=True, exist_ok=True)
-        write_atomic(self.logins, msgspec.json.encode({**config, "auths": logins | existing}))
+        self.docker_config_path.parent.mkdir(parents=True, exist_ok=True)
+        write_atomic(
+            self.docker_config_path, msgspec.json.encode({**config, "auths": logins | existing})
+        )

@@ -351,7 +351,7 @@ class StepActions(ContainerOperation, kw_only=True):
         if not container.state.started_ns:
             raise ResultUnknown(f"the {title}")
         if status := container.state.exit_code:
-            log = format_log_lines(await self.conditions.undoer.read_last_lines(container))
+            log = format_log_lines(await self.conditions.update_undo.read_last_lines(container))
             raise Conflict(f"{title} exited with status {status}{log}")
 
     def _was_started(self, run: ChangeRun, container: Container) -> bool:

@@ -61,7 +61,7 @@ def is_met(container: Container, condition: str) -> bool:
 
 
 class ChangeConditions(ContainerOperation, kw_only=True):
-    undoer: UpdateUndo
+    update_undo: UpdateUndo
 
     async def await_dependency(
         self, run: ChangeRun, service: str, dependency: TargetDependency
@@ -101,8 +101,8 @@ class ChangeConditions(ContainerOperation, kw_only=True):
             try:
                 await self._poll(container, condition, run.target.WaitTimeout)
             except ConditionFailed as error:
-                log = format_log_lines(await self.undoer.read_last_lines(container))
-                log += format_diagnosis(await self.undoer.diagnose(container))
+                log = format_log_lines(await self.update_undo.read_last_lines(container))
+                log += format_diagnosis(await self.update_undo.diagnose(container))
                 if isinstance(error, MigrationExited):
                     raise MigrationExited(error.migration, log) from error
                 raise ConditionFailed(f"{error.message}{log}") from error
@@ -115,7 +115,7 @@ class ChangeConditions(ContainerOperation, kw_only=True):
         """
         started_s = time.monotonic()
         while not is_met(
-            current := await self.undoer.stopper.get_after_start(container.id), condition
+            current := await self.update_undo.stopper.get_after_start(container.id), condition
         ):
             waited_s = time.monotonic() - started_s
             exits = current.restart_count - container.restart_count

@@ -14,7 +14,7 @@ from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.jobs.store import JobStore
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.rpc.jobs import JobSpec
 from sampan.store.images import ImageStore
 from sampan.wire import codec
@@ -38,11 +38,11 @@ def replace_image(job: JobVersion, image: str) -> JobVersion:
     return replace(job, Spec=encode(replace(spec, container_spec=msgspec.json.encode(body))))
 
 
-class ChangeJobs(Collaborator, kw_only=True):
+class ChangeJobs(BaseComponent, kw_only=True):
     store: JobStore
     images: ImageStore
     workers: Workers
-    put: Callable[[str, JobSpec | None], Awaitable[None]]
+    put_job: Callable[[str, JobSpec | None], Awaitable[None]]
 
     async def load_current(self, project: str) -> dict[str, JobVersion]:
         """Return the project's jobs by name, each with the image that its next run would use."""
@@ -77,6 +77,6 @@ class ChangeJobs(Collaborator, kw_only=True):
         for job in run.target.Jobs:
             if job.Name in foreign:
                 raise AlreadyExists(f"job {job.Name} already exists with a different spec")
-            await self.put(job.Name, decode(JobSpec, job.Spec) if job.Spec else None)
+            await self.put_job(job.Name, decode(JobSpec, job.Spec) if job.Spec else None)
             text = "Scheduled" if job.Spec else "Removed"
             run.publish(ChangeEvent(Subject=f"Job {job.Name}", Text=text, Phase="done"))

@@ -90,7 +90,7 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         """
         await pass_point(StoppingPoint.CHANGE_SAVING)
         async with self._write_lock:
-            if not run.is_over:  # else the documents are gone, or belong to the next change
+            if not run.has_ended:  # else the documents are gone, or belong to the next change
                 bodies[f"progress/{run.intent.key}"] = msgspec.json.encode(run.progress)
                 await self.workers.run(self.documents.put_many, bodies)
         await pass_point(StoppingPoint.CHANGE_SAVED)

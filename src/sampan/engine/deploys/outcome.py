@@ -46,8 +46,8 @@ def finalize_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> 
     outdated_ids = [
         member.Id for member in run.target.containers if member.is_new and member.Id in ids
     ]
-    has_data = StepKind.RESTORE_DATA in progress.done and not outdated_ids
-    has_data &= DATA_OVERWRITTEN not in progress.failures
+    has_restored_data = StepKind.RESTORE_DATA in progress.done and not outdated_ids
+    has_restored_data &= DATA_OVERWRITTEN not in progress.failures
     existing = {
         service.Name
         for service in run.target.Services
@@ -60,7 +60,7 @@ def finalize_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> 
         Removed=[old for old in entry.Removed if old.Id not in ids],
         Added=[service for service in entry.Added if service in existing],
         HasMigrated=any(_has_migrated(run, service, replicas) for service in run.target.Services),
-        Rollback=entry.Rollback and replace(entry.Rollback, HasRestoredData=has_data),
+        Rollback=entry.Rollback and replace(entry.Rollback, HasRestoredData=has_restored_data),
     )
     if run.is_complete:
         return entry
@@ -150,8 +150,8 @@ def _list_unstarted(run: ChangeRun, replicas: Replicas) -> list[str]:
         for member in () if service.IsMigration else service.Containers:
             replica = replicas.get(member.Name)
             has_failed = StepKind.CHECK.make_id(service.Name) in run.progress.failures
-            is_up = replica and replica.is_running and not has_failed
-            if member.Action is not TargetAction.KEEP and not is_up:
+            is_running = replica and replica.is_running and not has_failed
+            if member.Action is not TargetAction.KEEP and not is_running:
                 names.append(member.Name)
     if StepKind.SWITCH_JOBS not in run.progress.done:
         names += [format_job_name(job.Name) for job in run.intent.entry.Jobs]

@@ -130,7 +130,7 @@ class ServiceReplacement:
 
         Returns the task, which then drains and removes the old container. An error after the switch
         only causes a warning. An automatic update publishes an `auto_update` event. An error before
-        the switch is raised. The task is also added to the run's `retirements`.
+        the switch is raised. The task is also added to the run's `drain_tasks`.
         """
         run = self._run
         old = await self._prepare(member)
@@ -164,7 +164,7 @@ class ServiceReplacement:
                     switched.set_exception(error)
 
         retirement = self._containers.background.spawn(update(), what=f"update {member.Name}")
-        run.retirements.append(retirement)
+        run.drain_tasks.append(retirement)
         await switched
         if digest := run.intent.digest:
             attributes = {"previous": old.image_id, "previous_image": old.image_name}

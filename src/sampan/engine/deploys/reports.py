@@ -38,7 +38,7 @@ RESTART_GRACE_NS = 300 * NANOS
 
 class ReleaseReports(ContainerOperation, kw_only=True):
     journal: ChangeJournal
-    _began_ns: int = field(default_factory=gotime.now_ns)
+    _created_ns: int = field(default_factory=gotime.now_ns)
 
     async def list_releases(self, key: str) -> list[ReleaseView]:
         """Return the rows of `compose history`, oldest first. They contain no secrets.
@@ -210,7 +210,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         """
         members = self.journal.list_members(key)
         stopped, since_ns = await self.journal.histories.find_left_stopped(key, members)
-        is_recent = since_ns > max(self._began_ns, gotime.now_ns() - RESTART_GRACE_NS)
+        is_recent = since_ns > max(self._created_ns, gotime.now_ns() - RESTART_GRACE_NS)
         has_finished = any(
             entry.EndedNs > since_ns for entry in self.journal.histories.list_entries(key)
         )

@@ -446,7 +446,9 @@ def _build_preview(draft: _Draft, target: DeployTarget) -> RollbackPreview:
     reason = (
         "it was changed again after the migration, and may be incompatible with the restored data"
     )
-    skipped = [f"{service} is not rolled back: {reason}" for service in draft.choice.left_ahead]
+    skipped = [
+        f"{service} is not rolled back: {reason}" for service in draft.choice.skipped_services
+    ]
     return RollbackPreview(
         Summary=summary,
         Last=entries[-1].Number,

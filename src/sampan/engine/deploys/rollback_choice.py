@@ -30,7 +30,7 @@ class RollbackChoice(Struct, frozen=True):
 
     record: RollbackRecord
     restores_data: bool = False
-    left_ahead: tuple[str, ...] = ()  # not rolled back, although their migration is undone
+    skipped_services: tuple[str, ...] = ()  # not rolled back, although their migration is undone
 
 
 class HistoryEmpty(NotFound):
@@ -230,7 +230,7 @@ def _add_migration_dependents(
 ) -> RollbackChoice:
     """Add the replaced migrations and their dependents to a rollback that reverts their data.
 
-    A service that a later change touched is not added, but listed in `left_ahead`.
+    A service that a later change touched is not added, but listed in `skipped_services`.
     """
     releases = dict(choice.record.Releases)
     data_changes = dict(choice.record.DataChanges)
@@ -259,4 +259,4 @@ def _add_migration_dependents(
                 releases[service] = release
                 data_changes[service] = number
     record = RollbackRecord(Releases=releases, DataChanges=data_changes)
-    return RollbackChoice(record, restores_data=True, left_ahead=tuple(sorted(skipped)))
+    return RollbackChoice(record, restores_data=True, skipped_services=tuple(sorted(skipped)))

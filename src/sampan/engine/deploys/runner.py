@@ -42,11 +42,11 @@ class ChangeRun:
         self.steps = plan_steps(intent) if intent.driver is ChangeDriver.ENGINE else {}
         self.errors: list[SampanError] = list(map(Conflict, progress.failures.values()))
         self.is_resumed = False
-        self.is_over = False  # no further step will run
+        self.has_ended = False  # no further step will run
         self.summary = ""  # the state in which a failure has left the project
-        self.retirements: list[asyncio.Task[None]] = []  # old containers that drain and stop
-        self.released = asyncio.Event()  # the client that runs the steps finished or left
-        self.concluded = asyncio.Event()  # the result is stored, and the next change may begin
+        self.drain_tasks: list[asyncio.Task[None]] = []  # old containers that drain and stop
+        self.client_done = asyncio.Event()  # the client that runs the steps finished or left
+        self.finished = asyncio.Event()  # the result is stored, and the next change may begin
         self._save = save
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.events: list[ChangeEvent] = []
@@ -154,7 +154,7 @@ class ChangeRun:
         await self._save(self)
 
     async def cancel(self, mode: CancelMode, reason: str) -> None:
-        """Prevent further steps, interrupt the steps that only wait, and set `released`.
+        """Prevent further steps, interrupt the steps that only wait, and set `client_done`.
 
         The cancellation applies even if it can't be stored. An abort is never downgraded. Does
         nothing if the change is already cancelled in this mode.
@@ -168,7 +168,7 @@ class ChangeRun:
                 task.cancel()
         with suppress(SampanError, OSError):
             await self.save()
-        self.released.set()
+        self.client_done.set()
 
     async def await_starts(self) -> None:
         """Wait up to 30 s for running starts, which a user's `stop` would otherwise miss."""
@@ -232,7 +232,7 @@ class ChangeRun:
         Raises Unavailable if the engine shuts down first.
         """
         await self.await_closed()
-        if not self.concluded.is_set():
+        if not self.finished.is_set():
             raise Unavailable(
                 "the engine is shutting down, and will finish the change when it starts"
             )

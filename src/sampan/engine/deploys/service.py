@@ -120,7 +120,7 @@ class DeployService(ContainerOperation, kw_only=True):
 
     async def list_problems(self, *, is_automatic: bool) -> list[ProblemFinding]:
         """Return the projects between two releases, once automatic rollbacks are decided."""
-        await wait_until(lambda: not any(run.is_over for run in self._runs.values()))
+        await wait_until(lambda: not any(run.has_ended for run in self._runs.values()))
         return await self.reports.list_problems(is_automatic=is_automatic)
 
     def map_image_ages(self) -> dict[str, int]:
@@ -276,7 +276,7 @@ class DeployService(ContainerOperation, kw_only=True):
         try:
             with caused_by_client(lambda: run.intent.cause):
                 await self._run_steps(run)
-                run.is_over = True
+                run.has_ended = True
                 await self.journal.record_result(run)
                 log.info(fields("change.ended", project=key, complete=run.is_complete))
                 rollback = await self._roll_back_failure(run)
@@ -288,8 +288,8 @@ class DeployService(ContainerOperation, kw_only=True):
                     await self._follow_rollback(run, rollback)
                 if not run.is_complete:
                     run.summary += self.reports.describe_state(key)
-                run.concluded.set()
-                await asyncio.gather(*run.retirements)
+                run.finished.set()
+                await asyncio.gather(*run.drain_tasks)
         finally:
             if self._runs.get(key) is run:
                 del self._runs[key]
@@ -315,7 +315,7 @@ class DeployService(ContainerOperation, kw_only=True):
             await run.run_steps(self.actions.perform)
             await self.actions.clean_up_replacements(run)
         elif not run.progress.cancel:
-            await run.released.wait()
+            await run.client_done.wait()
 
     async def _roll_back_failure(self, run: ChangeRun) -> ChangeRun | None:
         """Begin the automatic rollback of a failed atomic change, or return None.
@@ -386,7 +386,7 @@ class DeployService(ContainerOperation, kw_only=True):
             return ""
         if error:
             run.record_failure("client", Conflict(error))
-        run.released.set()
+        run.client_done.set()
         await run.await_closed()
         return run.summary
 

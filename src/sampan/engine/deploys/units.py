@@ -47,13 +47,13 @@ class SharingUnit(Struct, frozen=True):
             for member in service.Containers
         ]
 
-    def _make_interim_name(self, member: TargetContainer) -> str:
+    def _make_temp_name(self, member: TargetContainer) -> str:
         """Return `SHORTID_NAME`, with the ID of the member's old container, or else the owner's."""
         return f"{shorten_id(member.Id or self.owner.Containers[0].Id)}_{member.Name}"
 
     def _find_new(self, member: TargetContainer) -> Container | None:
         """Return the member's new container while it has its temporary name, or None."""
-        return self.containers.registry.find(self._make_interim_name(member))
+        return self.containers.registry.find(self._make_temp_name(member))
 
     async def stop_old(self) -> None:
         """Stop the old sharers in reverse order, after their `pre_stop` hooks."""
@@ -82,7 +82,7 @@ class SharingUnit(Struct, frozen=True):
                 volumes = {mount.destination: mount.name for mount in old.mounts if mount.name}
                 template = replace(template, Volumes=volumes)
             request = containers.resolve_request(self.run, template, new_ids)
-            new = await containers.create(self._make_interim_name(member), template, request)
+            new = await containers.create(self._make_temp_name(member), template, request)
             await containers.copy_files(new, template)
             with self.run.reporting(member.Name, "Starting", "Started"):
                 await containers.start(new)
@@ -96,9 +96,9 @@ class SharingUnit(Struct, frozen=True):
         Reports the first that isn't, with its last log lines, and raises Conflict.
         """
         for _, member in self.list_sharers():
-            new = self.containers.registry.get(self._make_interim_name(member))
+            new = self.containers.registry.get(self._make_temp_name(member))
             if reason := await self._explain_unready(member, new):
-                lines = await self.conditions.undoer.read_last_lines(new)
+                lines = await self.conditions.update_undo.read_last_lines(new)
                 self.run.report(
                     member.Name, "Error", "error", f"it {reason}{format_log_lines(lines)}"
                 )

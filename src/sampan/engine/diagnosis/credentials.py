@@ -17,7 +17,7 @@ from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import NotFound
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go.gotime import now_ns
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 from sampan.volumes.store import VolumeStore
 
@@ -33,12 +33,12 @@ _VARIABLES_BY_DIRECTORY = {
 }
 
 
-class _PreviousVersion(Collaborator):
+class _PreviousVersion(BaseComponent):
     removed_ns: int
     environment: dict[str, str]
 
 
-class CredentialChanges(Collaborator, kw_only=True):
+class CredentialChanges(BaseComponent, kw_only=True):
     histories: ProjectHistories
     trash: Trash
     volumes: VolumeStore

@@ -55,7 +55,7 @@ _PACKAGED_CADDYFILE = Path("/etc/caddy/Caddyfile")
 _WELCOME_PAGE = ":80 { root * /usr/share/caddy file_server }"
 
 
-class CaddyRefused(Unavailable):
+class CaddyCommandError(Unavailable):
     """A Caddy command failed; the message is the error line of its output."""
 
 
@@ -101,7 +101,7 @@ class Caddy:
                     os.chown(file, NOBODY, NOBODY, dir_fd=dir_fd, follow_symlinks=False)
 
     def validate(self, text: str) -> None:
-        """Write the configuration to the candidate file; raise CaddyRefused if it is invalid."""
+        """Write the configuration to the candidate file; raise CaddyCommandError if invalid."""
         self._run("validate", *self._write_config(CANDIDATE_FILE, text))
 
     def start(self, text: str) -> None:
@@ -122,7 +122,7 @@ class Caddy:
     def reload(self, text: str) -> None:
         """Write the Caddyfile and force a reload, which retries all certificate orders.
 
-        New connections are held during the reload. Raises CaddyRefused.
+        New connections are held during the reload. Raises CaddyCommandError.
         """
         options = self._write_config("Caddyfile", text)
         with holding_connections(self.directory, NOBODY):
@@ -151,7 +151,7 @@ class Caddy:
         """Run a Caddy subcommand as `nobody`, with a minimal environment, and return its output.
 
         The output goes to start.log or command.log, which a started Caddy keeps open. Raises
-        CaddyRefused, or Unavailable on a timeout or a missing program.
+        CaddyCommandError, or Unavailable on a timeout or a missing program.
         """
         program = [
             _get_program(dependencies.SETPRIV),
@@ -181,7 +181,7 @@ class Caddy:
                 ) from error
         text = path.read_text(errors="replace")
         if status:
-            raise CaddyRefused(
+            raise CaddyCommandError(
                 _find_reason(text) or f"caddy {subcommand} exited with status {status}"
             )
         return text

@@ -31,18 +31,18 @@ class ConntrackTimeoutRule:
 
     def __init__(self, table: str) -> None:
         self._table = table
-        self._is_on: bool | None = None  # None: an earlier daemon may have left the table
+        self._is_enabled: bool | None = None  # None: an earlier daemon may have left the table
 
-    def set_enabled(self, *, is_on: bool) -> None:
+    def set_enabled(self, *, enabled: bool) -> None:
         """Add or remove the table, unless it is already in that state. A failure is only logged.
 
         Does nothing on an engine that writes no rules. A failed change is not retried.
         """
-        if not self._table or is_on == self._is_on:
+        if not self._table or enabled == self._is_enabled:
             return
-        self._is_on = is_on
+        self._is_enabled = enabled
         commands = render_removal(IPV4, self._table)
-        if is_on:
+        if enabled:
             commands += _TABLE_TEMPLATE.format(table=self._table, first=SLOTS[0], last=SLOTS[-1])
         try:
             with NftTwin() as nft:

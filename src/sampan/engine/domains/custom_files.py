@@ -75,16 +75,17 @@ class CustomDomainFiles:
         self._by_domain: dict[str, set[Path]] = defaultdict(set)
         for path in (*self._paths, *self._nested):
             self._index_intended_sites(path)
-        self._covered: dict[Path, list[str]] = {}  # a chain's names and wildcards
-        self._chains: dict[str, list[Path]] = defaultdict(list)  # the reverse; latest expiry last
+        self._names_by_chain: dict[Path, list[str]] = {}  # a chain's names and wildcards
+        # The reverse; latest expiry last.
+        self._chains_by_name: dict[str, list[Path]] = defaultdict(list)
         chains = {
             path: _load_leaf(path) for path in self._paths if path.suffix.lower() == _CHAIN_SUFFIX
         }
         readable = {path: leaf for path, leaf in chains.items() if leaf}
         for path in sorted(readable, key=lambda path: readable[path].not_valid_after_utc):
-            self._covered[path] = _list_dns_names(readable[path])
-            for name in self._covered[path]:
-                self._chains[name].append(path)
+            self._names_by_chain[path] = _list_dns_names(readable[path])
+            for name in self._names_by_chain[path]:
+                self._chains_by_name[name].append(path)
 
     def _index_intended_sites(self, path: Path) -> None:
         """Record the containers and domains after which a file or its subdirectory is named.
@@ -180,7 +181,7 @@ class CustomDomainFiles:
     def _list_chains(self, name: str) -> list[Path]:
         """Return the chains that cover the name: wildcard, then exact, each by rising expiry."""
         wildcard = f"*.{name.partition('.')[2]}"
-        return self._chains[wildcard] + self._chains[name]
+        return self._chains_by_name[wildcard] + self._chains_by_name[name]
 
     def _find_chain(self, name: str) -> Path | None:
         """Return the best certificate chain that covers the domain, or None.
@@ -194,7 +195,7 @@ class CustomDomainFiles:
             complete = [chain for chain in chains if self._list_keys(chain)]
             return (complete or chains)[-1]
         for path in self._by_stem[name, _CHAIN_SUFFIX]:
-            if not self._covered.get(path):
+            if not self._names_by_chain.get(path):
                 raise InvalidArgument(f"{path} is not a PEM certificate with domain names")
         return None
 

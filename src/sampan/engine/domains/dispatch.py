@@ -49,7 +49,7 @@ _RESPONSE = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"
 _Listener = tuple[int, int, int]  # the container's PID, its start time, and the port
 
 
-class Dispatch(ContainerOperation, kw_only=True):
+class UpstreamDispatcher(ContainerOperation, kw_only=True):
     """Maintains the upstream pools in `directory`, Caddy's directory."""
 
     directory: Path
@@ -158,12 +158,14 @@ class Dispatch(ContainerOperation, kw_only=True):
         listeners: set[_Listener] = set()
         sites: dict[str, list[SiteReplica]] = {}
         in_use = set(self._upstreams)  # Caddy may still have a login that was dropped
-        trial_sharers = list_uncommitted_sharers(containers, stopping)
+        uncommitted_sharers = list_uncommitted_sharers(containers, stopping)
         for container in containers:
             for route in list_routes(container):
                 listener = (container.state.pid, container.state.started_ns, route.port)
-                replica = self._inspect_replica(container, route, stopping, listener, trial_sharers)
-                if replica.is_listening and not replica.is_on_trial:
+                replica = self._inspect_replica(
+                    container, route, stopping, listener, uncommitted_sharers
+                )
+                if replica.is_listening and not replica.is_uncommitted:
                     listeners.add(listener)
                 protected_key = derive_pool_key(
                     container.project, route.location, is_protected=True
@@ -184,7 +186,7 @@ class Dispatch(ContainerOperation, kw_only=True):
         route: DomainRoute,
         stopping: set[int],
         listener: _Listener,
-        trial_sharers: Sequence[Container],
+        uncommitted_sharers: Sequence[Container],
     ) -> SiteReplica:
         """Return the container's current state as a replica of the route. Blocks.
 
@@ -201,7 +203,7 @@ class Dispatch(ContainerOperation, kw_only=True):
             is_starting=container.id in self.live.starts
             or self.live.is_restart_expected(container.id),
             is_stopping=pid in stopping,
-            is_on_trial=is_served_by_successor(container, route.port, trial_sharers),
+            is_uncommitted=is_served_by_successor(container, route.port, uncommitted_sharers),
             keepalive=route.keepalive,
         )
 
@@ -277,11 +279,11 @@ def _choose_poll_interval_s(
     ]
     if any(is_recently_started(replica.container, now_ns) for replica in not_listening):
         return _FAST_POLL_INTERVAL_S
-    is_hidden = any(replica.is_on_trial for replica in replicas)
+    has_uncommitted = any(replica.is_uncommitted for replica in replicas)
     is_awaited = pool.wait_s and not pool.replicas
     return (
         _RETRY_POLL_INTERVAL_S
-        if not_listening or is_hidden or is_awaited
+        if not_listening or has_uncommitted or is_awaited
         else _IDLE_POLL_INTERVAL_S
     )
 

@@ -19,17 +19,21 @@ MAX_ORDER_WAIT_S = 30.0  # an order that takes longer delays no other domain
 class OrderState(Struct, frozen=True):
     """A domain without a certificate. Times are Unix seconds; `failed_at` is 0 for never."""
 
-    loaded: float
-    failed: float = 0.0
-    is_counted: bool = False  # the CA rejected it, which counts against the rate limits
+    loaded_at: float
+    failed_at: float = 0.0
+    is_rejected: bool = False  # the CA rejected it, which counts against the rate limits
 
     def is_pending(self, now: float) -> bool:
         """Return whether the order was loaded under `MAX_ORDER_WAIT_S` ago, and hasn't failed."""
-        return self.failed < self.loaded and 0 <= now - self.loaded < MAX_ORDER_WAIT_S
+        return self.failed_at < self.loaded_at and 0 <= now - self.loaded_at < MAX_ORDER_WAIT_S
 
     def needs_backoff(self, now: float) -> bool:
         """Return whether the CA has rejected the order since a load under `BACKOFF_S` ago."""
-        return self.is_counted and self.failed >= self.loaded and 0 <= now - self.loaded < BACKOFF_S
+        return (
+            self.is_rejected
+            and self.failed_at >= self.loaded_at
+            and 0 <= now - self.loaded_at < BACKOFF_S
+        )
 
 
 def list_backing_off(

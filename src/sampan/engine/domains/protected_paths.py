@@ -18,7 +18,7 @@ from sampan.errors import DataLoss
 from sampan.lib.atomicfile import write_atomic
 
 
-class GuardedPath(Struct, frozen=True, order=True):
+class ProtectedPath(Struct, frozen=True, order=True):
     """`path` is in lower case, and `service` is the key of the service that has set the login."""
 
     name: str
@@ -29,8 +29,8 @@ class GuardedPath(Struct, frozen=True, order=True):
 
 
 def plan_protected_paths(
-    stored: Sequence[GuardedPath], containers: Sequence[Container]
-) -> list[GuardedPath]:
+    stored: Sequence[ProtectedPath], containers: Sequence[Container]
+) -> list[ProtectedPath]:
     """Return the containers' protected paths, plus the stored paths of absent services, sorted.
 
     A login for a whole domain is not included. Pure.
@@ -45,20 +45,20 @@ def plan_protected_paths(
         for route in list_routes(container):
             if route.path and route.login is not None:
                 path = route.path.lower()
-                entry = GuardedPath(
+                entry = ProtectedPath(
                     route.name, path, container.project, container.service, route.login
                 )
                 protected[entry.project, entry.name, entry.path] = entry
     return sorted(protected.values())
 
 
-def read_protected_paths(file: Path) -> list[GuardedPath]:
+def read_protected_paths(file: Path) -> list[ProtectedPath]:
     """Return the stored paths; [] if the file is missing.
 
     Blocks. Raises DataLoss for a damaged file, and OSError.
     """
     try:
-        return msgspec.json.decode(file.read_bytes(), type=list[GuardedPath])
+        return msgspec.json.decode(file.read_bytes(), type=list[ProtectedPath])
     except FileNotFoundError:
         return []
     except msgspec.DecodeError as error:
@@ -66,7 +66,7 @@ def read_protected_paths(file: Path) -> list[GuardedPath]:
         raise DataLoss(f"{file} is damaged", hint=hint) from error
 
 
-def write_protected_paths(file: Path, protected: Sequence[GuardedPath]) -> None:
+def write_protected_paths(file: Path, protected: Sequence[ProtectedPath]) -> None:
     """Store the protected paths, or delete the file if there are none. Blocks."""
     if not protected:
         file.unlink(missing_ok=True)

@@ -23,14 +23,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.domains.caddy import CANDIDATE_FILE, Caddy, CaddyRefused
+from sampan.engine.domains.caddy import CANDIDATE_FILE, Caddy, CaddyCommandError
 from sampan.engine.domains.caddyfile import HOME, CaddyProgram, find_snippet_line, render_caddyfile
 from sampan.engine.domains.certificates import CertificateReader
 from sampan.engine.domains.conntrack import ConntrackTimeoutRule
 from sampan.engine.domains.custom_files import CustomDomainFiles, UnusableSnippet
 from sampan.engine.domains.orders import OrderState, list_backing_off, should_defer_reload
 from sampan.engine.domains.protected_paths import (
-    GuardedPath,
+    ProtectedPath,
     plan_protected_paths,
     read_protected_paths,
     write_protected_paths,
@@ -69,17 +69,17 @@ class DomainSiteProblem(Struct, frozen=True):
     """Why a site isn't served as configured; `status` shows the `summary`."""
 
     detail: str
-    what: str = "has an invalid file"
+    summary: str = "has an invalid file"
 
 
 class _ReconcileInputs(Struct, frozen=True):
-    """The inputs of one reconciliation. With `is_thorough`, unchanged sites are validated too."""
+    """The inputs of one reconciliation. With `validate_all`, unchanged sites are validated too."""
 
-    holders: ContainersByDomain
+    by_domain: ContainersByDomain
     settings: DomainSettings
     program: CaddyProgram
-    own: CustomDomainFiles
-    is_thorough: bool = False
+    custom_files: CustomDomainFiles
+    validate_all: bool = False
 
 
 class DomainProxy:
@@ -89,8 +89,8 @@ class DomainProxy:
     and `pid` is Caddy's PID, or 0.
     """
 
-    def __init__(self, directory: Path, tracking: ConntrackTimeoutRule) -> None:
-        self._tracking = tracking
+    def __init__(self, directory: Path, conntrack_rule: ConntrackTimeoutRule) -> None:
+        self._conntrack_rule = conntrack_rule
         self.caddy = Caddy(directory / "caddy")
         self._file = directory / "served.json"
         self._served = _ServedConfig()
@@ -100,7 +100,7 @@ class DomainProxy:
         self.problems: dict[str, DomainSiteProblem] = {}
         self.unused_files: list[str] = []
         self._protected_file = directory / "guarded.json"
-        self.protected_paths: list[GuardedPath] = []
+        self.protected_paths: list[ProtectedPath] = []
         self.program: CaddyProgram | None = None
         self.is_waiting = False  # a change is waiting for ACME orders
         self.pid = 0
@@ -143,10 +143,10 @@ class DomainProxy:
             self._rejections.clear()
         try:
             self._load_sites(inputs, force=force)
-        except CaddyRefused as error:
-            self._record_rejected_sites(replace(inputs, is_thorough=True), error)
+        except CaddyCommandError as error:
+            self._record_rejected_sites(replace(inputs, validate_all=True), error)
             self._load_sites(inputs, force=force)
-        self._tracking.set_enabled(is_on=True)
+        self._conntrack_rule.set_enabled(enabled=True)
         in_use = [site.files for site in self.sites.values() if site.files]
         custom_files.prune_copies({root, *(files.certificate for files in in_use)})
         mentions = [settings.acme_root, *(files.snippet for files in in_use)]
@@ -171,7 +171,7 @@ class DomainProxy:
     def stop(self) -> None:
         """Stop Caddy and remove the conntrack rule."""
         self.caddy.stop()
-        self._tracking.set_enabled(is_on=False)
+        self._conntrack_rule.set_enabled(enabled=False)
         self.pid = 0
 
     def _load_sites(self, inputs: _ReconcileInputs, *, force: bool) -> None:
@@ -224,11 +224,13 @@ class DomainProxy:
                 orders[name] = order
         return orders
 
-    def _record_rejected_sites(self, inputs: _ReconcileInputs, rejection: CaddyRefused) -> None:
+    def _record_rejected_sites(
+        self, inputs: _ReconcileInputs, rejection: CaddyCommandError
+    ) -> None:
         """Record the sites that made Caddy reject a change; this may stop Caddy.
 
         Sites that fail validation are responsible. If all are valid, the sites with a changed
-        snippet are, and Caddy is stopped. Raises CaddyRefused if no site is responsible.
+        snippet are, and Caddy is stopped. Raises CaddyCommandError if no site is responsible.
         """
         self.caddy.validate(render_caddyfile({}, inputs.settings, inputs.program))
         previous_count = len(self._rejections)
@@ -258,10 +260,10 @@ class DomainProxy:
             return None
         served = self._served.sites.get(name)
         last_files = served.files if served else None
-        names = _list_container_names(inputs.holders[name])
-        containers = {container for container in names if container not in inputs.holders}
+        names = _list_container_names(inputs.by_domain[name])
+        containers = {container for container in names if container not in inputs.by_domain}
         try:
-            files = inputs.own.read(name, containers, last_files)
+            files = inputs.custom_files.read(name, containers, last_files)
         except InvalidArgument as error:
             reason = error.message
             wants_snippet = isinstance(error, UnusableSnippet)
@@ -297,14 +299,14 @@ class DomainProxy:
     ) -> str:
         """Return why Caddy rejects a site, or "". Rejections are cached.
 
-        Runs `caddy validate` only for new files or with `is_thorough`.
+        Runs `caddy validate` only for new files or with `validate_all`.
         """
         text = render_caddyfile({name: site}, inputs.settings, inputs.program)
         key = (inputs.program.key, text)
-        if key not in self._rejections and (is_new or inputs.is_thorough):
+        if key not in self._rejections and (is_new or inputs.validate_all):
             try:
                 self.caddy.validate(text)
-            except CaddyRefused as error:
+            except CaddyCommandError as error:
                 self._rejections[key] = error.message
         rejection = self._rejections.get(key, "")
         return rejection and _explain_rejection(rejection, text, name, site.files or SiteFiles())

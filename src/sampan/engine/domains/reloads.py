@@ -89,7 +89,7 @@ def _drain_connections(directory: Path) -> None:
 def _read_idle_times_s() -> dict[_Peer, float]:
     """Return how long each client connection has been idle."""
     return {
-        (port, str(connection.remote), connection.remote_port): connection.quiet_s
+        (port, str(connection.remote), connection.remote_port): connection.idle_s
         for port in WEB_PORTS
         for connection in list_established(local_port=port, include_transitional=True)
     }

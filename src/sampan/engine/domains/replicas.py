@@ -24,7 +24,7 @@ _START_GAP_S = 30.0  # Compose creates a container, stops the old one, and start
 class SiteReplica(Struct, frozen=True):
     """A container of a site. `address` is "" unless it runs and has its slot.
 
-    With `is_on_trial`, its port is served by the new container of an unfinished update.
+    With `is_uncommitted`, its port is served by the new container of an unfinished update.
     """
 
     container: Container
@@ -32,7 +32,7 @@ class SiteReplica(Struct, frozen=True):
     is_listening: bool = False
     is_starting: bool = False
     is_stopping: bool = False
-    is_on_trial: bool = False
+    is_uncommitted: bool = False
     keepalive: bool = False
 
 
@@ -68,7 +68,7 @@ def _can_respond(replica: SiteReplica, now_ns: int) -> bool:
     container = replica.container
     if not replica.address or replica.is_stopping or container.state.paused:
         return False
-    if replica.is_on_trial:  # the update may still be undone, along with its writes
+    if replica.is_uncommitted:  # the update may still be undone, along with its writes
         return False
     # Under gVisor or Kata, listeners are invisible. A host port may belong to another process.
     is_overdue = not is_recently_started(container, now_ns) and container.host.NetworkMode != HOST
@@ -129,8 +129,8 @@ def is_expected(replica: SiteReplica, now_ns: int) -> bool:
     """
     container = replica.container
     state = container.state
-    if part := container.succession:
-        return part.role != ROLE_RETIRED and not part.called_off
+    if update_state := container.succession:
+        return update_state.role != ROLE_RETIRED and not update_state.called_off
     if replica.is_starting:
         return True
     if state.manually_stopped:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.domains.certificates import CertificateReader, CertificateState
-from sampan.engine.domains.dispatch import Dispatch
+from sampan.engine.domains.dispatch import UpstreamDispatcher
 from sampan.engine.domains.proxy import DomainProxy, DomainSiteProblem
 from sampan.engine.domains.routes import group_by_domain, list_routes
 from sampan.engine.domains.settings import DomainSettings
@@ -47,11 +47,11 @@ _UNUSED_FILE_SUMMARY = "belongs to no domain"
 
 class Domains(ContainerOperation, kw_only=True):
     proxy: DomainProxy
-    dispatch: Dispatch
+    dispatch: UpstreamDispatcher
     settings: DomainSettings
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
     _has_applied: asyncio.Event = field(default_factory=asyncio.Event)
-    _probe: TlsProbe = field(default_factory=TlsProbe)
+    _tls_probe: TlsProbe = field(default_factory=TlsProbe)
     _apply_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     _failure: str = ""  # why Caddy doesn't serve the desired sites
     _is_forced: bool = False
@@ -101,7 +101,7 @@ class Domains(ContainerOperation, kw_only=True):
         if self.proxy.is_waiting:
             self.wake()
         rows = await asyncio.gather(
-            *(self._probe.check_row(row, by_domain[row.Name]) for row in rows)
+            *(self._tls_probe.check_row(row, by_domain[row.Name]) for row in rows)
         )
         for path in self.proxy.unused_files:
             rows.append(DomainView("", Error=f"this file {_UNUSED_FILE_SUMMARY}", Files=[path]))
@@ -211,7 +211,7 @@ class Domains(ContainerOperation, kw_only=True):
             summary = "failed to renew" if state.expires else "can't be obtained"
             self._update_problem(f"certificate {name}", state.error, summary, "is valid")
             problem = self.proxy.problems.get(name, DomainSiteProblem(""))
-            self._update_problem(f"domain {name}", problem.detail, problem.what, "is valid")
+            self._update_problem(f"domain {name}", problem.detail, problem.summary, "is valid")
         return certificates
 
     def _read_certificates(self) -> dict[str, CertificateState]:

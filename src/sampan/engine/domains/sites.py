@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.domains.protected_paths import GuardedPath
+from sampan.engine.domains.protected_paths import ProtectedPath
 from sampan.engine.domains.routes import list_redirects, list_routes
 from sampan.wire.extensions.domain_names import PROTOCOLS
 
@@ -53,7 +53,7 @@ ContainersByDomain = Mapping[str, Sequence[Container]]  # oldest first
 
 
 def plan_sites(
-    previous: Sites, by_domain: ContainersByDomain, protected: Sequence[GuardedPath]
+    previous: Sites, by_domain: ContainersByDomain, protected: Sequence[ProtectedPath]
 ) -> dict[str, DomainSite]:
     """Return the sites to serve, without their files.
 
@@ -82,7 +82,7 @@ def plan_site(
     name: str,
     containers: Sequence[Container],
     previous: DomainSite | None,
-    protected: Sequence[GuardedPath],
+    protected: Sequence[ProtectedPath],
 ) -> DomainSite:
     """Return a domain's routes or redirect, for its running project or else its last project.
 

@@ -23,7 +23,7 @@ class _Directive(Struct, frozen=True):
     """A top-level directive, with the tokens of its block."""
 
     line: int
-    words: list[str]
+    tokens: list[str]
 
 
 def explain_bypassed_restriction(snippet: str, *, has_login: bool) -> str:
@@ -34,17 +34,17 @@ def explain_bypassed_restriction(snippet: str, *, has_login: bool) -> str:
     """
     directives = _parse(snippet)
     ip_matchers = {
-        directive.words[0]: _list_path_prefixes(directive)
+        directive.tokens[0]: _list_path_prefixes(directive)
         for directive in directives
-        if directive.words[0].startswith("@") and _IP_MATCHER.search(" ".join(directive.words))
+        if directive.tokens[0].startswith("@") and _IP_MATCHER.search(" ".join(directive.tokens))
     }
     restrictions: list[_Directive] = []
     for directive in directives:
-        name, *args = directive.words
+        name, *args = directive.tokens
         bypassed = [
             restriction
             for restriction in restrictions
-            if _bypasses(directive, restriction, ip_matchers[restriction.words[1]])
+            if _bypasses(directive, restriction, ip_matchers[restriction.tokens[1]])
         ]
         if name in _DENYING_DIRECTIVES and args and args[0] in ip_matchers:
             restrictions.append(directive)
@@ -52,7 +52,7 @@ def explain_bypassed_restriction(snippet: str, *, has_login: bool) -> str:
             restriction = bypassed[0]
             return (
                 f"line {restriction.line} doesn't protect the `{name}` of line {directive.line}, "
-                f"which Caddy runs first: put it into `handle {restriction.words[1]} {{ }}`, "
+                f"which Caddy runs first: put it into `handle {restriction.tokens[1]} {{ }}`, "
                 "or below that block if it is meant to be public"
             )
         elif has_login and _replaces_all_errors(directive):
@@ -65,7 +65,7 @@ def explain_bypassed_restriction(snippet: str, *, has_login: bool) -> str:
 
 def _list_path_prefixes(matcher: _Directive) -> list[str]:
     """Return the path prefixes that a matcher is limited to; "" stands for any path."""
-    tokens = matcher.words
+    tokens = matcher.tokens
     if tokens.count("path") != 1 or tokens.count("{") != 1:
         return [""]
     start = tokens.index("path")
@@ -83,12 +83,12 @@ def _cut_at_wildcard(pattern: str) -> str:
 
 def _bypasses(block: _Directive, restriction: _Directive, prefixes: list[str]) -> bool:
     """Return whether a block serves restricted paths first, without repeating the restriction."""
-    answers_first = block.words[0] in _SORTED_FIRST and not _RESPONDING_DIRECTIVES.isdisjoint(
-        block.words
+    answers_first = block.tokens[0] in _SORTED_FIRST and not _RESPONDING_DIRECTIVES.isdisjoint(
+        block.tokens
     )
-    if not answers_first or restriction.words[1] in block.words:
+    if not answers_first or restriction.tokens[1] in block.tokens:
         return False
-    handled = _cut_at_wildcard(block.words[1])
+    handled = _cut_at_wildcard(block.tokens[1])
     return any(handled.startswith(prefix) or prefix.startswith(handled) for prefix in prefixes)
 
 
@@ -97,7 +97,7 @@ def _replaces_all_errors(directive: _Directive) -> bool:
 
     One that is limited by status codes or a named matcher doesn't count.
     """
-    tokens = directive.words
+    tokens = directive.tokens
     if tokens[:2] != ["handle_errors", "{"] or any(token.startswith("@") for token in tokens):
         return False
     return "redir" in tokens or "reverse_proxy" in tokens or any(map(_STATUS.fullmatch, tokens))
@@ -115,7 +115,7 @@ def _parse(snippet: str) -> list[_Directive]:
         elif not token.startswith("#"):
             if is_first:
                 directives.append(_Directive(line, []))
-            directives[-1].words.append(token)
+            directives[-1].tokens.append(token)
             depth += {"{": 1, "}": -1}.get(token, 0)
             is_first = False
         line += token.count("\n")

@@ -144,7 +144,7 @@ def _list_warnings(container: Container) -> list[str]:
     if wants_keepalive and not any(route.keepalive for route in list_routes(container)):
         warnings.append(f"label {DOMAIN_KEEPALIVE} has no effect with the protocol h2c")
     policy = container.host.RestartPolicy
-    if container.kind.is_saved and (not policy or policy.Name in {"", "no"}):
+    if container.kind.is_backed_up and (not policy or policy.Name in {"", "no"}):
         # Compose temporarily prefixes a replacement's name with the old container's ID.
         name = re.sub(r"^[0-9a-f]{12}_", "", container.display_name) or "the container"
         warnings.append(
@@ -182,7 +182,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
     """
 
     # Given Compose files and a service, returns the key under which a login is misplaced, or "".
-    read_misplaced: Callable[[Sequence[str], str], str] | None = None
+    find_misplaced_login: Callable[[Sequence[str], str], str] | None = None
     # Starting containers by ID; their records may not say "running" yet.
     _claimed: dict[str, Container] = field(default_factory=dict)
 
@@ -216,11 +216,11 @@ class DomainTargets(ContainerFeature, kw_only=True):
         source = source or find_misplaced_access_label(
             DOMAIN_LOGIN, container.explicit_labels, environment, container.host.Annotations
         )
-        if not source and self.read_misplaced and (files := labels.get(_CONFIG_FILES_LABEL)):
+        if not source and self.find_misplaced_login and (files := labels.get(_CONFIG_FILES_LABEL)):
             arguments = (files.split(","), labels.get(SERVICE_LABEL, ""))
             with suppress(TimeoutError):  # Docker Compose has just read these files
                 source = await self.workers.run_with_timeout(
-                    _COMPOSE_READ_TIMEOUT_S, self.read_misplaced, *arguments, key=files
+                    _COMPOSE_READ_TIMEOUT_S, self.find_misplaced_login, *arguments, key=files
                 )
         if source:
             hint = "set it on the container, next to the domain label"
@@ -245,8 +245,8 @@ class DomainTargets(ContainerFeature, kw_only=True):
         DomainUnreachable without a bridge, overlay or host network with egress, and Unavailable if
         a new login can't be loaded.
         """
-        outward = run.outward
-        has_egress = outward and (outward.host_interface or outward.driver == OVERLAY)
+        endpoint = run.port_endpoint
+        has_egress = endpoint and (endpoint.host_interface or endpoint.driver == OVERLAY)
         if not has_egress and container.host.NetworkMode != HOST and list_routes(container):
             raise DomainUnreachable(container, "is not on a bridge network with external access")
         if container.succession and list_routes(container):

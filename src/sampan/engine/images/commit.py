@@ -11,7 +11,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.images.changes import apply_changes
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
-from sampan.engine.images.progress import StorageFailed
+from sampan.engine.images.progress import StorageError
 from sampan.engine.images.tag import Tagger, parse_new_name
 from sampan.lib.go import gotime
 from sampan.lib.tar.writer import Writable
@@ -35,7 +35,7 @@ class ContainerCommit(StoreUser, kw_only=True):
         """Create the image, publish "create", tag the image if requested, and return its id.
 
         Raises InvalidArgument for a bad name or change, NoSuchImage if the container's image was
-        removed, and StorageFailed on an I/O error.
+        removed, and StorageError on an I/O error.
         """
         reference = parse_new_name(request.repo, request.tag) if request.repo else None
         current = _to_image_config(container.config)
@@ -44,7 +44,7 @@ class ContainerCommit(StoreUser, kw_only=True):
         try:
             image = await self.workers.run(self._commit, container, request, config)
         except OSError as error:
-            raise StorageFailed(what="failed to commit container", error=error) from error
+            raise StorageError(what="failed to commit container", error=error) from error
         self.events.publish_named("create", image, image.id)
         if reference is not None:
             await self.tagger.apply_tag(image, reference)

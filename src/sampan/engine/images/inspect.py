@@ -107,7 +107,7 @@ class ImageInspector(StoreUser, kw_only=True):
 
     def _list_index_digests(self, named_image: NamedImage) -> list[str]:
         """Return the repository digests of the index that the image is one platform of."""
-        root = named_image.top
+        root = named_image.root_digest
         references = [] if root is None else self.images.root_manifests.list_repo_digests(root)
         return sorted(reference.familiar for reference in references)
 

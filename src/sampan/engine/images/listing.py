@@ -36,12 +36,12 @@ FILTERS = ("before", "dangling", "label", "label!", "reference", "since", "until
 
 
 class ListedImage(Struct, frozen=True):
-    """An image with its names in familiar form; `others` are its other platforms."""
+    """An image with its names in familiar form; `other_platforms` are its other platforms."""
 
     image: Image
     tags: list[str]
     digests: list[str]
-    others: Sequence[Image] = ()
+    other_platforms: Sequence[Image] = ()
 
 
 class ImageListing(StoreUser, kw_only=True):
@@ -83,7 +83,9 @@ class ImageListing(StoreUser, kw_only=True):
 
     def _count_users(self, item: ListedImage) -> int:
         """Count the containers that use any platform of an image."""
-        return sum(len(self.users.list_users(image.id)) for image in (item.image, *item.others))
+        return sum(
+            len(self.users.list_users(image.id)) for image in (item.image, *item.other_platforms)
+        )
 
     def _add_manifests(
         self, summaries: Summaries, listed: ListedImages, identity: bool
@@ -116,14 +118,14 @@ class ImageListing(StoreUser, kw_only=True):
             images_by_id = self.images.list()
         else:
             images_by_id = self.images.get_many(self.images.uses.list_visible())
-        companions = self.images.root_manifests.list_secondary_images()
-        others = self.images.root_manifests.map_other_platforms()
+        secondary_ids = self.images.root_manifests.list_secondary_images()
+        other_platforms = self.images.root_manifests.map_other_platforms()
         listed = [
-            replace(selected, others=self.images.get_many(others[image.id]))
-            if image.id in others
+            replace(selected, other_platforms=self.images.get_many(other_platforms[image.id]))
+            if image.id in other_platforms
             else selected
             for image in images_by_id
-            if image.id not in companions
+            if image.id not in secondary_ids
             and matches(image)
             and (selected := _select_names(image, *names, filters)) is not None
             and (
@@ -160,7 +162,7 @@ def compile_filters(images: ImageStore, filters: Filters) -> Callable[[Image], b
         all(image.created_ns < limit for limit in older)
         and all(image.created_ns > limit for limit in newer)
         and filters.match_labels(image.spec.config.Labels or {})
-        and filters.match_no_labels(image.spec.config.Labels or {})
+        and filters.match_negated_labels(image.spec.config.Labels or {})
     )
 
 
@@ -201,7 +203,7 @@ def summarize(item: ListedImage) -> ImageSummary:
         ParentId=image.parent or "",
         RepoDigests=item.digests,
         RepoTags=item.tags,
-        Size=sum(variant.size_bytes for variant in (image, *item.others)),
+        Size=sum(variant.size_bytes for variant in (image, *item.other_platforms)),
     )
 
 

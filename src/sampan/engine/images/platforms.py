@@ -56,14 +56,20 @@ class PlatformViews(StoreUser, kw_only=True):
     def _list_manifests(self, named_image: NamedImage) -> list[ManifestSummary]:
         """Summarize each entry of the image's index, or its one manifest if it has no index."""
         roots = self.images.root_manifests
-        document = None if named_image.top is None else roots.find_document(named_image.top)
+        document = (
+            None
+            if named_image.root_digest is None
+            else roots.find_document(named_image.root_digest)
+        )
         if not isinstance(document, Index):
             manifest = (
-                roots.find_descriptor(named_image.top) if named_image.top else None
+                roots.find_descriptor(named_image.root_digest) if named_image.root_digest else None
             ) or named_image.image.manifest
             return [self._describe_image(manifest, named_image.image)]
-        assert named_image.top is not None
-        members = {member.manifest: member.image for member in roots.list_members(named_image.top)}
+        assert named_image.root_digest is not None
+        members = {
+            member.manifest: member.image for member in roots.list_members(named_image.root_digest)
+        }
         return [
             self._describe_entry(entry, members.get(entry.digest)) for entry in document.manifests
         ]
@@ -72,8 +78,8 @@ class PlatformViews(StoreUser, kw_only=True):
         """Describe the manifest or index that the image was published as, if stored locally."""
         descriptor = (
             None
-            if named_image.top is None
-            else self.images.root_manifests.find_descriptor(named_image.top)
+            if named_image.root_digest is None
+            else self.images.root_manifests.find_descriptor(named_image.root_digest)
         )
         return None if descriptor is None else to_api_descriptor(descriptor)
 
@@ -81,8 +87,8 @@ class PlatformViews(StoreUser, kw_only=True):
         """Return where the image was pulled from and whether it was built locally, if known."""
         repositories = (
             []
-            if named_image.top is None
-            else self.images.root_manifests.list_repo_digests(named_image.top)
+            if named_image.root_digest is None
+            else self.images.root_manifests.list_repo_digests(named_image.root_digest)
         )
         created = gotime.format_ns(named_image.image.created_ns)
         if not repositories and not named_image.image.built_here:

@@ -76,7 +76,7 @@ def render_bar(current: int, total: int) -> str:
     return f"{box} {numbers}" if current > total else f"{box} {numbers}/{format_human_size(total)}"
 
 
-class StorageFailed(Internal):
+class StorageError(Internal):
     """The disk is full or failing; `what` says what couldn't be stored."""
 
     def __init__(self, *, what: str, error: OSError | sqlite3.Error) -> None:

@@ -45,8 +45,8 @@ class ImagePruner(StoreUser, kw_only=True):
         while previous_count < len(total.records):  # removing a child can make its parent prunable
             previous_count = len(total.records)
             # The other platforms of an image are removed together with that image.
-            companions = await self.workers.run(self.images.root_manifests.list_secondary_images)
-            excluded = retained | companions
+            secondary_ids = await self.workers.run(self.images.root_manifests.list_secondary_images)
+            excluded = retained | secondary_ids
             images = await self.workers.run(self.images.list)
             candidates = [image for image in images if image.id not in excluded and matches(image)]
             for start in range(0, len(candidates), BATCH_SIZE):

@@ -24,7 +24,7 @@ from sampan.lib.ids import shorten_id
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId, Digest
 from sampan.oci.reference import (
-    IdentifierAsName,
+    HexRepositoryName,
     InvalidReference,
     Reference,
     parse_reference,
@@ -114,7 +114,7 @@ class ImageRemover(StoreUser, kw_only=True):
     @asynccontextmanager
     async def _removal_lock(self) -> AsyncIterator[None]:
         """Hold the removal lock, after updating the reference counts for the newest images."""
-        async with self.users.removing:
+        async with self.users.removal_lock:
             await self.workers.run(self.images.uses.release)
             yield
 
@@ -128,12 +128,14 @@ class ImageRemover(StoreUser, kw_only=True):
         """
         named_image = await self.workers.run(self.images.resolve_named, name, platform)
         others = await self.workers.run(self.images.list_other_platforms, named_image)
-        if named_image.top is None or not others:
+        if named_image.root_digest is None or not others:
             report = await self._remove(name, force=force, no_prune=False)
             removal.records += report.records
             return
         self._check_containers(named_image.image.id, hard_only=force)
-        await self.workers.run(self.images.remove_platform, named_image.top, named_image.image.id)
+        await self.workers.run(
+            self.images.remove_platform, named_image.root_digest, named_image.image.id
+        )
         await self._delete_unnamed([named_image.image], removal, force=force)
 
     async def remove_without_gc(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
@@ -154,7 +156,7 @@ class ImageRemover(StoreUser, kw_only=True):
         Adds to `removal` and publishes events. Stops at the first image that has other platforms,
         and returns that image and the remaining unused images.
         """
-        async with self.users.removing:
+        async with self.users.removal_lock:
             unused = [image for image in images if not self.users.list_users(image.id)]
             results = await self.workers.run(self._delete_batch, unused, untagged=untagged)
             for image, (outcome, layers) in zip(unused, results, strict=False):
@@ -298,7 +300,7 @@ class ImageRemover(StoreUser, kw_only=True):
         """Return whether the text is an image's name; names win over id prefixes."""
         try:
             return self.images.find(parse_reference(text)) is not None
-        except (InvalidReference, IdentifierAsName):
+        except (InvalidReference, HexRepositoryName):
             return False
 
     async def _untag_with_digests(

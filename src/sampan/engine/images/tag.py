@@ -19,7 +19,9 @@ class Tagger:
     async def tag(self, source: str, repo: str, tag: str = "") -> None:
         """Tag an image, moving the tag if it exists. Raises NoSuchImage, InvalidArgument."""
         named_image = await self._workers.run(self._images.resolve_named, source)
-        await self.apply_tag(named_image.image, parse_new_name(repo, tag), top=named_image.top)
+        await self.apply_tag(
+            named_image.image, parse_new_name(repo, tag), top=named_image.root_digest
+        )
 
     async def apply_tag(
         self, image: Image, reference: Reference, *, top: Digest | None = None
@@ -28,7 +30,7 @@ class Tagger:
 
         Returns the image that previously had the name, if any.
         """
-        tag = partial(self._images.tag, top=top)
+        tag = partial(self._images.tag, root_digest=top)
         previous = await self._workers.run(tag, reference, image.id)
         self._events.publish_named("tag", image, reference.familiar)
         return None if previous is None else await self._workers.run(self._images.get, previous)

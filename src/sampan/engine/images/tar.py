@@ -12,7 +12,7 @@ from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.progress import (
     ProgressReporter,
     ProgressThrottle,
-    StorageFailed,
+    StorageError,
     make_status,
     make_stream,
     read_progress,
@@ -32,7 +32,7 @@ from sampan.oci.descriptor import Platform
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec
 from sampan.oci.platform import host_platform
-from sampan.oci.reference import IdentifierAsName, InvalidReference, Reference, parse_reference
+from sampan.oci.reference import HexRepositoryName, InvalidReference, Reference, parse_reference
 from sampan.store.images import Image, NamedImage, NoSuchImage
 from sampan.store.layout.load import ImageLoader, LoadedImage
 from sampan.store.layout.save import ImageSaver
@@ -67,7 +67,7 @@ class Importer(StoreUser, kw_only=True):
         """Create a one-layer image from a file system archive; yield only its ID as progress.
 
         Names the image if `repo` is given, and publishes "import". Raises InvalidArgument and
-        StorageFailed.
+        StorageError.
         """
         plan = _plan_import(
             "-", repo=repo, tag=tag, changes=changes, message=message, platform=platform
@@ -108,14 +108,14 @@ class Importer(StoreUser, kw_only=True):
     async def _store(self, chunks: AsyncIterator[bytes], plan: _ImportPlan) -> Image:
         """Store a tar stream as an image of one layer, name it, and publish "import".
 
-        Raises StorageFailed for an OSError.
+        Raises StorageError for an OSError.
         """
         try:
             image = await LayerAdder(**self.stores).create_from_stream(
                 chunks, plan.spec, plan.entry
             )
         except OSError as error:
-            raise StorageFailed(what="failed to store image", error=error) from error
+            raise StorageError(what="failed to store image", error=error) from error
         if plan.reference is not None:
             await self.tagger.apply_tag(image, plan.reference)
         self.events.publish_named("import", image, image.id)
@@ -156,7 +156,7 @@ class Loader(StoreUser, kw_only=True):
                 yield make_error_message(error.message)
             except OSError as error:
                 yield make_error_message(
-                    StorageFailed(what="failed to load image", error=error).message
+                    StorageError(what="failed to load image", error=error).message
                 )
 
 
@@ -167,7 +167,7 @@ class Saver(StoreUser, kw_only=True):
         self,
         names: Sequence[str],
         platforms: Sequence[Platform] = (),
-        outlet: DirectSink | None = None,
+        sink: DirectSink | None = None,
     ) -> AsyncGenerator[bytes, None]:
         """Yield one archive of the named images, or only of their `platforms`.
 
@@ -178,7 +178,7 @@ class Saver(StoreUser, kw_only=True):
         plain, published = await self.workers.run(self._split_by_format, requested)
         saver = ImageSaver(self.content)
         async with aclosing(
-            stream_from_thread(lambda out: saver.save(plain, out, published), outlet)
+            stream_from_thread(lambda out: saver.save(plain, out, published), sink)
         ) as chunks:
             async for chunk in chunks:
                 yield chunk
@@ -207,7 +207,7 @@ class Saver(StoreUser, kw_only=True):
         for name in names:
             for named_image, reference in self._resolve_one(name):
                 for variant in self._select_platforms(name, named_image, platforms):
-                    key = variant.image.id, variant.top
+                    key = variant.image.id, variant.root_digest
                     _, references = by_image.setdefault(key, (variant, []))
                     if reference is not None and reference not in references:
                         references.append(reference)
@@ -232,7 +232,7 @@ class Saver(StoreUser, kw_only=True):
         """
         try:
             reference = parse_reference(name)
-        except (InvalidReference, IdentifierAsName):
+        except (InvalidReference, HexRepositoryName):
             return [(self.images.resolve_named(name), None)]
         if reference.tag is None and reference.digest is None:
             tagged = [

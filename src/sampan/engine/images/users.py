@@ -17,7 +17,7 @@ class ImageUser(Struct, frozen=True):
 class ImageUsers(Protocol):
     """In-memory lookups for removal, prune and listing; called on the event loop."""
 
-    removing: asyncio.Lock  # container creation waits for this lock
+    removal_lock: asyncio.Lock  # container creation waits for this lock
 
     def list_users(self, image: Digest) -> Sequence[ImageUser]: ...
 

@@ -136,7 +136,7 @@ class JobRunner:
 
     async def cancel(self) -> str:
         """Stop the run in flight and wait until it finishes; return its ID, or "" if idle."""
-        identifier = await self._commit_ending(jobs.CANCELLED)
+        identifier = await self._commit_final_state(jobs.CANCELLED)
         await self.wait_until(lambda: self.run.id != identifier or not self.is_running)
         return identifier
 
@@ -152,16 +152,16 @@ class JobRunner:
             if not self.record.removal:
                 if removal == "remove-finished" and not self.is_running:
                     removal = "remove"
-                ending = self.record.ending or jobs.CANCELLED
-                await self._commit(replace(self.record, ending=ending, removal=removal))
+                final_state = self.record.ending or jobs.CANCELLED
+                await self._commit(replace(self.record, ending=final_state, removal=removal))
         await self.wait_until(lambda: self.is_removed)
         return True
 
-    async def _commit_ending(self, ending: str) -> str:
+    async def _commit_final_state(self, final_state: str) -> str:
         """Commit the run's final state, unless already decided; return its ID, or "" if idle."""
         async with self._lock:
             if self.is_running and not self.record.ending:
-                await self._commit(replace(self.record, ending=ending))
+                await self._commit(replace(self.record, ending=final_state))
             return self.run.id if self.is_running else ""
 
     async def _commit_new_run(self, cause: RunCause, due_ns: int) -> None:
@@ -326,21 +326,21 @@ class JobRunner:
         if container is None:
             await self._commit_outcome(jobs.FAILED, error="the run's container was removed")
         elif not (state := container.state).running:
-            ending = jobs.FAILED if state.exit_code else jobs.SUCCEEDED
+            final_state = jobs.FAILED if state.exit_code else jobs.SUCCEEDED
             await self._commit_outcome(
-                ending, state.finished_ns, exit_code=RunExitCode(state.exit_code)
+                final_state, state.finished_ns, exit_code=RunExitCode(state.exit_code)
             )
         elif self.record.ending:
             with suppress(NotModified, NotFound):
                 await deps.stopper.stop(identifier)
         elif remaining_ns <= 0:
-            await self._commit_ending(jobs.TIMED_OUT)
+            await self._commit_final_state(jobs.TIMED_OUT)
         else:  # poll while restarting: a cancelled restart sends no wakeup
             self._report_overrun()
             sleep_ns = min(remaining_ns, NANOS) if state.restarting else remaining_ns
             await self._sleep(sleep_ns, deps.live.wait_for_exit(identifier))
 
-    async def _commit_outcome(self, ending: str, finished_ns: int = 0, **outcome: Any) -> None:
+    async def _commit_outcome(self, final_state: str, finished_ns: int = 0, **outcome: Any) -> None:
         """Commit the run's finish time (0: now) and `outcome`; an earlier final state wins.
 
         The run's container is then no longer needed.
@@ -348,7 +348,7 @@ class JobRunner:
         async with self._lock:
             finished_ns = finished_ns or self._deps.clock.now_ns()
             run = replace(self.run, finished_at_nano=finished_ns, **outcome)
-            record = replace(self.record, ending=self.record.ending or ending)
+            record = replace(self.record, ending=self.record.ending or final_state)
             await self._commit(record, latest_run=run)
 
     async def _finalize_run(self) -> None:
@@ -357,22 +357,22 @@ class JobRunner:
         A due time that passed during the run is skipped, unless the concurrency policy is `queue`.
         """
         spec = self.spec
-        ending = self.record.ending
-        self._report_outcome(ending)
+        final_state = self.record.ending
+        self._report_outcome(final_state)
         auto_remove = {jobs.SUCCEEDED: spec.remove_on_success, jobs.FAILED: spec.remove_on_failure}
-        if auto_remove.get(ending):
+        if auto_remove.get(final_state):
             await self._deps.remove_container(self.run.container_id)
         await self._deps.delete_runs(
             self.job.id, keep=spec.run_history_limit or DEFAULT_RUN_HISTORY_LIMIT
         )
         async with self._lock:
-            run = replace(self.run, state=ending)
+            run = replace(self.run, state=final_state)
             due_ns = self.job.next_fire_at_nano
             is_queued = self.schedule and self.schedule.concurrency == "queue"
             if 0 < due_ns <= run.finished_at_nano and not is_queued:
                 due_ns = self.find_due(run.finished_at_nano)
             await self._commit(self.record, latest_run=run, next_fire_at_nano=due_ns)
-        log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=ending))
+        log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=final_state))
 
     def _report_overrun(self) -> None:
         """Report to the recorder, once, that the run in flight keeps the next one from starting.
@@ -396,19 +396,19 @@ class JobRunner:
         attributes["container"] = self.run.container_id
         self._deps.events.record_note("job", action, self.job.name, None, **attributes)
 
-    def _report_outcome(self, ending: str) -> None:
+    def _report_outcome(self, final_state: str) -> None:
         """Report success or failure to the recorder; a cancelled run is not reported.
 
         A success closes the job's problem. A failure opens it, with the error or the exit status.
         """
         run = self.run
         attributes = {"error": run.error}
-        if ending == jobs.TIMED_OUT:
+        if final_state == jobs.TIMED_OUT:
             attributes["error"] = f"it ran longer than its limit of {self.spec.timeout_seconds} s"
         elif run.exit_code and run.exit_code.value:
             attributes["status"] = str(run.exit_code.value)
-        if ending != jobs.CANCELLED:
-            self._report("close" if ending == jobs.SUCCEEDED else "open", **attributes)
+        if final_state != jobs.CANCELLED:
+            self._report("close" if final_state == jobs.SUCCEEDED else "open", **attributes)
 
     async def _delete_job(self) -> None:
         """Delete the job, its runs as requested, and the oldest histories of removed jobs.

@@ -112,11 +112,11 @@ def select_probes(routes: Sequence[CheckedRoute], baseline: Collection[str]) -> 
     The path in `org.sampan.domain.check` is always probed, once, and needs a status below 400.
     Any other route is probed only if its site is in the `baseline`, and needs a status below 500.
     """
-    configured = [route for route in routes if route.check]
+    configured = [route for route in routes if route.check_path]
     compared = [
         route
         for route in routes
-        if route.is_asked and not route.check and not route.is_h2c and route.site in baseline
+        if route.is_enabled and not route.check_path and not route.is_h2c and route.site in baseline
     ]
     return configured[:1] + compared
 
@@ -175,14 +175,14 @@ def evaluate_response(route: CheckedRoute, response: SiteProbeResult) -> Readine
 
     A rejected response is STARTING if it is missing or 502 to 504, and otherwise FAILING.
     """
-    path = route.check or route.front_page
+    path = route.check_path or route.root_path
     if _is_accepted(route, response):
         redirects = " after redirects" if response.final_path else ""
         detail = f"answers GET {path} with status {response.status}{redirects}"
         return Readiness(ReadinessState.READY, ReadinessEvidence.HTTP, detail)
     is_starting = response.status in _STARTING_STATUSES
     state = ReadinessState.STARTING if is_starting else ReadinessState.FAILING
-    check = "its check" if route.check else f"the probe of {route.name}"
+    check = "its check" if route.check_path else f"the probe of {route.name}"
     return Readiness(state, ReadinessEvidence.HTTP, f"fails {check} ({response.describe(path)})")
 
 
@@ -201,7 +201,7 @@ def _make_port_not_ready(detail: str) -> Readiness:
 
 def _is_accepted(route: CheckedRoute, response: SiteProbeResult) -> bool:
     """Return whether the status is 2xx or 3xx for a check path, or else below 500."""
-    return response.passes_check if route.check else response.is_healthy
+    return response.passes_check if route.check_path else response.is_healthy
 
 
 async def _probe(address: ProbeAddress, route: CheckedRoute, workers: Workers) -> SiteProbeResult:
@@ -209,9 +209,9 @@ async def _probe(address: ProbeAddress, route: CheckedRoute, workers: Workers) -
 
     Many front pages only redirect to a login page, which says little about the application.
     """
-    path = route.check or route.front_page
+    path = route.check_path or route.root_path
     response = await probe_address(address, route, path, RESPONSE_TIMEOUT_S, workers)
-    for _ in range(0 if route.check else _MAX_REDIRECTS):
+    for _ in range(0 if route.check_path else _MAX_REDIRECTS):
         path = resolve_redirect(route, path, response.location)
         if not path:
             break
@@ -226,7 +226,7 @@ def resolve_redirect(route: CheckedRoute, path: str, location: str) -> str:
         target = urlsplit(urljoin(f"https://{route.name}{path}", location))
     except ValueError:
         return ""
-    if target.hostname != route.name or not target.path.startswith(route.front_page):
+    if target.hostname != route.name or not target.path.startswith(route.root_path):
         return ""
     next_path = f"{target.path}?{target.query}" if target.query else target.path
     return "" if next_path == path else next_path

@@ -39,8 +39,8 @@ class CheckedRoute(Struct, frozen=True):
     port: int
     path: str = ""
     is_https: bool = False  # the container's own port uses TLS
-    check: str = ""  # the path that the label names
-    is_asked: bool = True  # False: the label disables probes
+    check_path: str = ""  # the path that the label names
+    is_enabled: bool = True  # False: the label disables probes
     is_h2c: bool = False
 
     @property
@@ -48,7 +48,7 @@ class CheckedRoute(Struct, frozen=True):
         return self.name + self.path
 
     @property
-    def front_page(self) -> str:
+    def root_path(self) -> str:
         return f"{self.path}/"
 
 
@@ -66,7 +66,7 @@ class SiteProbeResult(Struct, frozen=True):
     failure: str = ""
     is_connected: bool = True  # including the TLS handshake, if any
     is_tls_refused: bool = False
-    is_late: bool = False
+    is_timed_out: bool = False
     certificate: bytes = b""  # DER
     location: str = ""  # the target of a redirect
     final_path: str = ""  # the path that gave this response, if redirects were followed
@@ -107,8 +107,8 @@ def add_checks(routes: Sequence[DomainRoute], labels: Mapping[str, str]) -> list
             port=route.port,
             path=route.path,
             is_https=route.protocol == "https",
-            check=label if label.startswith("/") and route.port == routes[0].port else "",
-            is_asked=label != "false",
+            check_path=label if label.startswith("/") and route.port == routes[0].port else "",
+            is_enabled=label != "false",
             is_h2c=route.protocol == "h2c",
         )
         for route in routes
@@ -181,7 +181,7 @@ async def probe_address(
         return SiteProbeResult(failure="can't be reached", is_connected=False)
     # Home Assistant answers 400 to an X-Forwarded-For that doesn't come from its trusted proxy.
     # That is good enough for a front page, but would fail the path that the label names.
-    client_header = "" if route.check else _CLIENT_HEADER
+    client_header = "" if route.check_path else _CLIENT_HEADER
     target = address.ip, route.port
     return await _send_probe(
         connection,
@@ -264,7 +264,7 @@ async def _send_probe(
         status,
         failure,
         is_connected=writer is not None,
-        is_late=is_timed_out,
+        is_timed_out=is_timed_out,
         certificate=certificate,
         location=location,
     )

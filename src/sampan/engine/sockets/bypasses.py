@@ -50,7 +50,7 @@ class BypassCheckInput(Struct, frozen=True, kw_only=True):
     """A container's own labels and mounts, and the containers with which it shares something."""
 
     labels: Mapping[str, str]
-    stray: str  # the setting that contains the label by mistake, or ""
+    stray_location: str  # the setting that contains the label by mistake, or ""
     host: HostSettings
     plans: Sequence[MountPlan]
     own_destinations: frozenset[str]  # destinations of the mounts that it didn't inherit
@@ -100,8 +100,8 @@ def list_bypasses(
         return bypasses
     if MISPLACED in labels:
         bypasses.append(make_misplaced_bypass(labels[MISPLACED]))
-    if inputs.stray and select_sockets([plan.point for plan in inputs.plans], sockets):
-        text = f"label {SOCKET} restricts nothing inside {inputs.stray}"
+    if inputs.stray_location and select_sockets([plan.point for plan in inputs.plans], sockets):
+        text = f"label {SOCKET} restricts nothing inside {inputs.stray_location}"
         bypasses.append(SocketBypass(KIND_STRAY, text, "make it a label of its own"))
     return [
         *bypasses,

@@ -103,7 +103,7 @@ class ContainerSockets(ContainerFeature, kw_only=True):
 
         Raises FullSocketReachable if another mount or setting leads to a full socket.
         """
-        full = [*self.listeners.full, *map(Path, DOCKER_SOCKETS)]
+        full = [*self.listeners.full_sockets, *map(Path, DOCKER_SOCKETS)]
         sockets = select_sockets(points, full)
         others = [
             point.source for point in points if point.type != "image" and point not in sockets
@@ -149,7 +149,7 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         """
         directory, _, name = point.source.rpartition("/")
         return point.type == "bind" and (
-            name in {"docker.sock", *(path.name for path in self.listeners.full)}
+            name in {"docker.sock", *(path.name for path in self.listeners.full_sockets)}
             or directory == str(self.listeners.directory)
             or SOCKET in container.control_labels
         )
@@ -160,7 +160,7 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         A container with the label gets its restricted socket. Logs errors. Blocks.
         """
         source = Path(point.source)
-        full = self.listeners.full
+        full = self.listeners.full_sockets
         if SOCKET in container.control_labels:
             if not select_sockets([point], [*full, *map(Path, DOCKER_SOCKETS)]):
                 return

@@ -48,12 +48,12 @@ ReadMisplaced = Callable[[Sequence[str], str], str]
 
 
 class SocketExemptions(ContainerOperation, kw_only=True):
-    full: tuple[Path, ...]
+    full_sockets: tuple[Path, ...]
     read_misplaced: ReadMisplaced
     # The bypasses of unchecked containers, by short id. They are retained after a removal, since an
     # updater removes a container before it creates the copy.
     _bypasses: dict[str, list[SocketBypass]] = field(default_factory=dict)
-    _hostnames: dict[str, list[SocketBypass]] = field(default_factory=dict)
+    _bypasses_by_hostname: dict[str, list[SocketBypass]] = field(default_factory=dict)
 
     async def admit(
         self, container: Container, plans: Sequence[MountPlan], *, is_restored: bool
@@ -144,7 +144,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         """Remember the bypasses by short id and, if there are any, by a generated host name."""
         self._bypasses[shorten_id(container.id)] = bypasses
         if bypasses and SHORT_ID.fullmatch(container.config.Hostname):
-            self._hostnames[container.config.Hostname] = bypasses
+            self._bypasses_by_hostname[container.config.Hostname] = bypasses
 
     def _list_inherited_bypasses(self, new: Container) -> list[SocketBypass]:
         """Return the bypasses of the containers that the new one replaces, or is a replica of.
@@ -156,7 +156,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
             is_sibling = other.labels.get(SERVICE_LABEL) == new.labels.get(SERVICE_LABEL)
             if other.project == new.project and is_sibling:
                 identifiers.append(shorten_id(other.id))
-        inherited = list(self._hostnames.get(new.config.Hostname, ()))
+        inherited = list(self._bypasses_by_hostname.get(new.config.Hostname, ()))
         for identifier in identifiers:
             inherited += self._bypasses.get(identifier, ())
         return inherited
@@ -218,13 +218,13 @@ class SocketExemptions(ContainerOperation, kw_only=True):
             SOCKET,
             MISPLACED,
         }
-        stray = find_misplaced_access_label(SOCKET, labels, env, host.Annotations)
-        if not (has_label or stray or volumes_from or pid_owner):
+        stray_location = find_misplaced_access_label(SOCKET, labels, env, host.Annotations)
+        if not (has_label or stray_location or volumes_from or pid_owner):
             return []
         own_plans = plan_mounts(ContainerConfig(), replace(host, VolumesFrom=None), lambda _: ())
         inputs = BypassCheckInput(
             labels=labels,
-            stray=stray,
+            stray_location=stray_location,
             host=host,
             plans=plans,
             own_destinations=frozenset(plan.point.destination for plan in own_plans),
@@ -243,4 +243,4 @@ class SocketExemptions(ContainerOperation, kw_only=True):
     @property
     def _sockets(self) -> list[Path]:
         """The engine's unrestricted sockets, and the usual paths of Docker's socket."""
-        return [*self.full, *map(Path, DOCKER_SOCKETS)]
+        return [*self.full_sockets, *map(Path, DOCKER_SOCKETS)]

@@ -40,7 +40,7 @@ class SocketListeners:
         self, *, exec_root: Path, full: tuple[Path, ...], background: BackgroundTasks
     ) -> None:
         self.directory = exec_root / "sockets"
-        self.full = full
+        self.full_sockets = full
         self._background = background
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._serve: asyncio.Future[SocketHandler] = asyncio.get_running_loop().create_future()
@@ -56,9 +56,9 @@ class SocketListeners:
         socket. Raises OSError.
         """
         mode = _GROUP_MODE
-        if gid < 0 and self.full:
+        if gid < 0 and self.full_sockets:
             with suppress(FileNotFoundError):
-                main_stat = self.full[0].stat()
+                main_stat = self.full_sockets[0].stat()
                 gid = main_stat.st_gid
                 mode = stat.S_IMODE(main_stat.st_mode)
         self.close(name)

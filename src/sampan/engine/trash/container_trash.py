@@ -13,7 +13,7 @@ from sampan.engine.volumes import VolumeInUse, Volumes
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 
-class TrashKeeper(ContainerOperation, kw_only=True):
+class ContainerTrashAdapter(ContainerOperation, kw_only=True):
     trash: Trash
     volumes: Volumes
 
@@ -59,5 +59,5 @@ class TrashKeeper(ContainerOperation, kw_only=True):
 def _is_abandoned(container: Container) -> bool:
     """Return whether Compose created the container as a replacement, and never used it."""
     is_replacement = f"{COMPOSE_PREFIX}replace" in container.control_labels
-    has_interim_name = bool(COMPOSE_TEMP_NAME.match(container.name))
-    return is_replacement and has_interim_name and not container.state.started_ns
+    has_temp_name = bool(COMPOSE_TEMP_NAME.match(container.name))
+    return is_replacement and has_temp_name and not container.state.started_ns

@@ -96,7 +96,7 @@ class NameConflictResolver(ContainerOperation, kw_only=True):
             if container.id in affected_ids and (
                 container.state.running or container.id in updating_ids
             ):
-                if container.id in updating_ids or not container.kind.is_saved:
+                if container.id in updating_ids or not container.kind.is_backed_up:
                     message = f"nothing was restored: {container.display_name} is in the way"
                     raise Conflict(message, hint="stop it")
                 running.append(container)

@@ -35,7 +35,7 @@ from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS, format_human_size
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
@@ -64,14 +64,14 @@ def _encode(records: Mapping[TrashEntry, bytes]) -> dict[str, bytes]:
     }
 
 
-class Trash(Collaborator, kw_only=True):
+class Trash(BaseComponent, kw_only=True):
     documents: Documents
     snapshots: Snapshotter
-    homes: Path
+    containers_dir: Path
     directory: Path  # holds the removed volumes
     limits: TrashLimits
     workers: Workers
-    grown: asyncio.Event = field(default_factory=asyncio.Event)  # cleared by the sweeper
+    entries_added: asyncio.Event = field(default_factory=asyncio.Event)  # cleared by the sweeper
     # by entry, the sizes of the parts that only its pruned images use; the sweeper replaces it
     image_parts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     _booted_ns: int = 0  # boot time, on the wall clock that the entries use
@@ -198,7 +198,7 @@ class Trash(Collaborator, kw_only=True):
             self._entries.update((entry.id, entry) for entry in entries if entry.id in retained)
             for entry in entries:
                 self._incoming.pop(entry.id, None)
-        self.grown.set()
+        self.entries_added.set()
         if unused := [entry for entry in entries if entry.id not in retained]:
             await self.workers.run(
                 call_logging_errors, self._withdraw, unused, what="withdraw entries"
@@ -276,7 +276,7 @@ class Trash(Collaborator, kw_only=True):
         """Delete a container's snapshot and directory, or a volume's directory."""
         if entry.kind == CONTAINER:
             self.snapshots.remove(entry.id)
-            remove_directory(self.homes / entry.id)
+            remove_directory(self.containers_dir / entry.id)
         elif entry.kind == VOLUME:
             remove_directory(self.locate(entry))
 
@@ -307,7 +307,9 @@ class Trash(Collaborator, kw_only=True):
         if entry.kind == CONTAINER:
             with suppress(SampanError):  # deleted meanwhile
                 layer = self.snapshots.get_upper_dir(entry.id)
-                size_bytes = measure_allocated(layer) + measure_allocated(self.homes / entry.id)
+                size_bytes = measure_allocated(layer) + measure_allocated(
+                    self.containers_dir / entry.id
+                )
         if size_bytes > self.measure_max_bytes():
             log.warning(fields("trash.too_large", name=entry.name, kept="until space is needed"))
         with self._lock:

@@ -29,7 +29,7 @@ from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
 from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.storage import StoreUser
-from sampan.store.trees.members import NoSpace, is_full
+from sampan.store.trees.members import NoSpace, is_no_space_error
 
 log = logging.getLogger(__name__)
 
@@ -53,7 +53,7 @@ class TrashSweeper(StoreUser, kw_only=True):
         Sweeps shortly after the trash grows and when the oldest entry expires. Errors are logged.
         """
         while True:
-            self.trash.grown.clear()
+            self.trash.entries_added.clear()
             self._changed.set()
             await asyncio.sleep(_MEASURE_DELAY_S)
             try:
@@ -62,7 +62,7 @@ class TrashSweeper(StoreUser, kw_only=True):
                 log.warning(fields("trash.not_swept", why=error))
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._find_next_expiry_s()):
-                    await self.trash.grown.wait()
+                    await self.trash.entries_added.wait()
 
     def _find_next_expiry_s(self) -> float | None:
         """Return the seconds until the oldest entry expires, or None if the trash is empty."""
@@ -122,9 +122,9 @@ class TrashSweeper(StoreUser, kw_only=True):
             try:
                 return await self.workers.run(work, *arguments)
             except OSError as error:
-                if is_full(error):
+                if is_no_space_error(error):
                     await self._check_free_space()
-                if not is_full(error) or entries <= self.trash.list_ids():
+                if not is_no_space_error(error) or entries <= self.trash.list_ids():
                     raise
 
     async def _check_free_space(self) -> float:

@@ -41,7 +41,7 @@ _RESTORE_ORDER = (NETWORK, VOLUME, CONTAINER)
 _PROJECT_LABEL = f"{COMPOSE_PREFIX}project"
 
 
-class NameTakenAgain(Conflict):
+class RestoreNameConflict(Conflict):
     def __init__(self, entry: TrashEntry, name: str) -> None:
         other = "" if entry.kind == NETWORK else ", or --replace to move that one aside"
         super().__init__(
@@ -109,7 +109,8 @@ class TrashService(ContainerOperation, kw_only=True):
         return TrashReport(Items=report.Items, Warnings=[] if is_scrubbed else [warning])
 
     async def undo(self) -> TrashReport:
-        """Restore everything that the last command removed. Raises NotFound and NameTakenAgain.
+        """Restore everything that the last command removed. Raises NotFound and
+        RestoreNameConflict.
 
         Objects that have taken the names are moved aside only after Compose's `down -v` and `up`.
         """
@@ -129,7 +130,7 @@ class TrashService(ContainerOperation, kw_only=True):
         """Restore the named entries; a single one may get a new name.
 
         With `replacing`, objects that have taken the names are moved aside. Raises InvalidArgument,
-        NotFound and NameTakenAgain.
+        NotFound and RestoreNameConflict.
         """
         if not references or (new_name and (replacing or len(references) > 1)):
             raise InvalidArgument(
@@ -183,8 +184,9 @@ class TrashService(ContainerOperation, kw_only=True):
         """Restore entries with their missing volumes and networks.
 
         If a name is taken, moves its holder aside with `replacing`, and otherwise raises
-        NameTakenAgain. Only the newest entry of each kind and name is restored. The report also
-        lists the restored containers that are running, and the projects whose jobs were removed.
+        RestoreNameConflict. Only the newest entry of each kind and name is restored. The report
+        also lists the restored containers that are running, and the projects whose jobs were
+        removed.
         """
         # Among entries with the same name, keep the newest.
         requested = list({(entry.kind, entry.name): entry for entry in requested}.values())
@@ -200,7 +202,7 @@ class TrashService(ContainerOperation, kw_only=True):
             if conflicting and not replacing:
                 # Report a volume first.
                 first = min(conflicting, key=lambda entry: entry.kind != VOLUME)
-                raise NameTakenAgain(first, names[first.id])
+                raise RestoreNameConflict(first, names[first.id])
             for entry in [entry for entry in entries if entry.kind == CONTAINER]:
                 missing = await self._list_missing_dependencies(entry, entries)
                 entries = [*entries, *stack.enter_context(self.trash.reserving(missing))]
@@ -305,7 +307,7 @@ class TrashService(ContainerOperation, kw_only=True):
                     )
             container = await self._adapt_record(record.set_name(removed, name))
             async with self.registry.lock(removed.id):  # wait for its removal, block the next
-                home = self.paths.home(removed.id)
+                home = self.paths.container_dir(removed.id)
                 await self.workers.run(home.mkdir, exist_ok=True, mode=0o710)
                 with self.registry.reserve_name_or_undo(name, removed.id):
                     await self.registry.add(container)

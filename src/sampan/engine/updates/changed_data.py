@@ -23,7 +23,7 @@ from sampan.wire.recorder.commands import join_command
 SWEEP_INTERVAL_S = 3600.0
 
 
-class UnsettledData(Struct, frozen=True):
+class UnresolvedData(Struct, frozen=True):
     """The data that needs the user's decision, and the number of the last failed change."""
 
     outcomes: Sequence[DataOutcome] = ()
@@ -33,7 +33,7 @@ class UnsettledData(Struct, frozen=True):
 class ChangedData(ContainerOperation, kw_only=True):
     histories: ProjectHistories
 
-    async def find_unsettled(self, container: Container) -> UnsettledData:
+    async def find_unresolved(self, container: Container) -> UnresolvedData:
         """Return the data that a service's latest unresolved failed update has left changed.
 
         Omits data whose snapshot was deleted or restored. Without such a failure the result is
@@ -46,18 +46,18 @@ class ChangedData(ContainerOperation, kw_only=True):
                     sources += await self.claims.users.list_writable_sources(
                         self.histories.data.list_dependencies([container])
                     )
-                    unsettled = outcomes.list_unresolved(failure.Data)
-                    remaining = await self.workers.run(self._filter_unresolved, unsettled, sources)
-                    return UnsettledData(remaining, change.Number)
-        return UnsettledData()
+                    unresolved = outcomes.list_unresolved(failure.Data)
+                    remaining = await self.workers.run(self._filter_unresolved, unresolved, sources)
+                    return UnresolvedData(remaining, change.Number)
+        return UnresolvedData()
 
     def _filter_unresolved(
-        self, unsettled: Sequence[DataOutcome], sources: Sequence[DataLocation]
+        self, unresolved: Sequence[DataOutcome], sources: Sequence[DataLocation]
     ) -> list[DataOutcome]:
         """Return the outcomes whose snapshot the user has neither deleted nor restored. Blocks."""
         by_name = {source.name: source for source in sources}
         remaining = []
-        for outcome in unsettled:
+        for outcome in unresolved:
             if outcome.Result is DataResult.CHANGED and outcome.Place in by_name:
                 stored = self.histories.data.get_snapshots(by_name[outcome.Place]).stored
                 if not stored.find(outcome.Snapshot) or stored.was_rolled_back_to(outcome.Snapshot):
@@ -71,19 +71,19 @@ class ChangedData(ContainerOperation, kw_only=True):
         failed_keys = self.histories.list_unresolved_failures()
         for container in self.registry.list() if failed_keys else ():
             if container.history_key in failed_keys and container.kind.is_updated:
-                unsettled = await self.find_unsettled(container)
-                if unsettled.outcomes:
-                    problems[container.service] = await self._describe(container, unsettled)
+                unresolved = await self.find_unresolved(container)
+                if unresolved.outcomes:
+                    problems[container.service] = await self._describe(container, unresolved)
         return list(problems.values())
 
-    async def make_rollback_command(self, container: Container, unsettled: UnsettledData) -> str:
+    async def make_rollback_command(self, container: Container, unresolved: UnresolvedData) -> str:
         """Return the command that rolls back the data and the updated services that write to it."""
         changed = {
             outcome.Place
-            for outcome in unsettled.outcomes
+            for outcome in unresolved.outcomes
             if outcome.Snapshot and outcome.Result is not DataResult.REVERTED
         }
-        updated = self.histories.list_updated_by(container.history_key, unsettled.number)
+        updated = self.histories.list_updated_by(container.history_key, unresolved.number)
         writers = []
         for other in self.registry.list():
             service = outcomes.get_history_name(other)
@@ -93,15 +93,15 @@ class ChangedData(ContainerOperation, kw_only=True):
                     writers.append(service)
         return outcomes.make_revert_command(container, writers)
 
-    async def _describe(self, container: Container, unsettled: UnsettledData) -> ProblemFinding:
+    async def _describe(self, container: Container, unresolved: UnresolvedData) -> ProblemFinding:
         """Return a finding that suggests a rollback if one is possible, else `sampan why`."""
-        if outcomes.can_revert(unsettled.outcomes):
+        if outcomes.can_revert(unresolved.outcomes):
             summary = "was changed by a failed update"
-            command = await self.make_rollback_command(container, unsettled)
+            command = await self.make_rollback_command(container, unresolved)
         else:
             summary = "may have been changed by a failed update"
             command = join_command(["sampan", "why", container.service])
-        detail = outcomes.describe_outcomes(unsettled.outcomes)
+        detail = outcomes.describe_outcomes(unresolved.outcomes)
         return ProblemFinding(f"data of {container.service}", summary, detail, command, [container])
 
     async def expire_snapshots(self) -> None:
@@ -114,8 +114,8 @@ class ChangedData(ContainerOperation, kw_only=True):
             members = [member for member in self.registry.list() if member.history_key == key]
             for failure in failures:
                 if not members or any(outcomes.is_failure_of(failure, old) for old in members):
-                    unsettled = outcomes.list_unresolved(failure.Data)
-                    needed |= {outcome.Snapshot for outcome in unsettled}
+                    unresolved = outcomes.list_unresolved(failure.Data)
+                    needed |= {outcome.Snapshot for outcome in unresolved}
         await self.histories.data.expire(retained=needed)
 
     async def run_expiry(self) -> None:

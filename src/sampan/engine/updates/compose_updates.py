@@ -72,19 +72,19 @@ class WaitingUpdate(Struct, kw_only=True):
     """An update from Compose's `create` to its switch. `agent` is that client's user agent."""
 
     old: Container
-    agent: str
+    user_agent: str
     request: CreateRequest
     options: ReplaceOptions
-    heard_s: float = field(default_factory=time.monotonic)
+    last_call_s: float = field(default_factory=time.monotonic)
     open_calls: int = 0
     step: ComposeStep = ComposeStep.CREATED
     new: Container | None = None  # as it was created
-    call_off: str = ""  # why Compose will never start it; not a failure of the new version
+    cancel_reason: str = ""  # why Compose will never start it; not a failure of the new version
     is_attached: bool = False  # Compose runs in the foreground
     failure: Exception | None = None
     created: asyncio.Event = field(default_factory=asyncio.Event)  # also set after a failure
     started: asyncio.Event = field(default_factory=asyncio.Event)
-    settled: asyncio.Event = field(default_factory=asyncio.Event)  # switched, or undone
+    finished: asyncio.Event = field(default_factory=asyncio.Event)  # switched, or undone
 
 
 class ComposeUpdates(ContainerOperation, kw_only=True):
@@ -93,7 +93,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     waiting: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # by the old one's id
     dropped: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # pending, but undone
     aliases: dict[str, ContainerId] = field(default_factory=dict)  # by a dropped successor's id
-    _creating: dict[str, asyncio.Lock] = field(default_factory=dict)  # by project
+    _create_locks: dict[str, asyncio.Lock] = field(default_factory=dict)  # by project
 
     def check_not_updating(self, name: str) -> None:
         """Raise Conflict if the name belongs to an update that can no longer be cancelled."""
@@ -133,9 +133,9 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
             return "other containers share its namespaces or volumes"
         if _list_shared(request.HostConfig or HostSettings()) != _list_shared(old.host):
             return "it shares namespaces or volumes with a container that is being replaced"
-        written = _list_written(old)
+        written = _list_writable_sources(old)
         replicas = [other for other in others if other.service == old.service]
-        is_common = any(written & _list_written(replica) for replica in replicas)
+        is_common = any(written & _list_writable_sources(replica) for replica in replicas)
         if is_common and not _read_policy(request).share_volumes:
             return "its replicas write to the same volume, and share-volumes isn't set"
         return ""
@@ -157,15 +157,15 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     ) -> CreatedContainer:
         """Do the work of `create` with given options, and record the change in the history."""
         planned, _ = await self.replacer.plan(old, request, options)
-        async with self._creating.setdefault(old.project, asyncio.Lock()):
+        async with self._create_locks.setdefault(old.project, asyncio.Lock()):
             if earlier := self.waiting.get(old.id):
                 if earlier.step is ComposeStep.STARTED:
                     raise _make_in_progress_error(old.name)
-                earlier.call_off = "Docker Compose created another container in its place"
-                await earlier.settled.wait()
+                earlier.cancel_reason = "Docker Compose created another container in its place"
+                await earlier.finished.wait()
             self.dropped.pop(old.id, None)
             await self._record_change(old, request, agent)
-            update = WaitingUpdate(old=old, agent=agent, request=request, options=options)
+            update = WaitingUpdate(old=old, user_agent=agent, request=request, options=options)
             self.waiting[old.id] = update
             self.background.spawn(self._run(update), what=f"update {old.name}")
             await update.created.wait()
@@ -177,7 +177,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     def abandon(self, new_id: ContainerId) -> None:
         """Cancel an update whose client has left, so that the next stop call is executed."""
         if update := self._find_update(new_id, is_new=True):
-            update.call_off = "Docker Compose was interrupted"
+            update.cancel_reason = "Docker Compose was interrupted"
 
     async def _record_change(self, old: Container, request: CreateRequest, agent: str) -> None:
         """Record the container in the history, in one change with the others of this `up`.
@@ -204,7 +204,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         try:
             await self.replacer.replace(update.old.id, update.request, options)
         except Exception as error:  # noqa: BLE001 - `create` or `start` raises it
-            if not update.settled.is_set():
+            if not update.finished.is_set():
                 update.failure = error
         finally:
             self._finish(update)
@@ -214,7 +214,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         if self.waiting.get(update.old.id) is update:
             del self.waiting[update.old.id]
         update.created.set()
-        update.settled.set()
+        update.finished.set()
 
     async def _handle_stage(
         self, update: WaitingUpdate, stage: str, container: Container, _detail: str
@@ -226,12 +226,12 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         """
         if stage == "created":
             update.new = container
-            update.heard_s = time.monotonic()
+            update.last_call_s = time.monotonic()
             update.created.set()
             try:
                 await self._await_start(update, container)
             except Conflict:
-                if update.step in _PENDING and not update.call_off:
+                if update.step in _PENDING and not update.cancel_reason:
                     await self._record_dropped(update, container)
                 raise
             if update.is_attached:
@@ -247,9 +247,9 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         unless it was cancelled.
         """
         # Some Compose versions copy secrets into a container when they create it.
-        files = await self.workers.run(injected.read_files, self.paths.home(new.id))
+        files = await self.workers.run(injected.read_files, self.paths.container_dir(new.id))
         update.options = replace(update.options, image_id=new.image_id, files=files)
-        if not update.call_off:
+        if not update.cancel_reason:
             self.dropped[update.old.id] = update
 
     async def renew_if_dropped(self, reference: str) -> str:
@@ -267,11 +267,11 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
             try:
                 check_not_cancelled(waiting.new.id, self.registry)
             except UpdateCancelled:  # the old container was just stopped, or the successor removed
-                await waiting.settled.wait()
+                await waiting.finished.wait()
         for update in self.dropped.values():
             if update.new and update.new.id == reference:
                 old = self.registry.get(update.old.id)
-                created = await self._create(old, update.request, update.options, update.agent)
+                created = await self._create(old, update.request, update.options, update.user_agent)
                 if renewed := self.waiting.get(old.id):
                     renewed.step = ComposeStep.LISTED
                 self.aliases = {
@@ -286,7 +286,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     def record_attach(self, reference: str, agent: str) -> None:
         """Record that Compose attaches to a container which it believes to have removed."""
         update = self._find_update(reference, is_new=False)
-        if update and update.agent == agent and update.step is ComposeStep.RENAMED:
+        if update and update.user_agent == agent and update.step is ComposeStep.RENAMED:
             update.is_attached = True
 
     async def recreate_attached(self, project: str, agent: str) -> None:
@@ -299,7 +299,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
             update.step = ComposeStep.STARTED
             update.started.set()
         for update in attached:
-            await update.settled.wait()
+            await update.finished.wait()
             if update.failure is not None and update.old.id in self.registry:
                 raise update.failure
 
@@ -307,8 +307,8 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         self, old: Container, hidden: Container, request: CreateRequest, platform: str | None
     ) -> None:
         """Replace a container by an unstarted one, as Docker would have done."""
-        interim = f"{shorten_id(hidden.id)}_{old.name}"
-        created = await self.replacer.creator.create(request, name=interim, platform=platform)
+        temp_name = f"{shorten_id(hidden.id)}_{old.name}"
+        created = await self.replacer.creator.create(request, name=temp_name, platform=platform)
         with suppress(NotModified):
             await self.replacer.stopper.stop(old.id)
         await self.replacer.remover.remove(old.id, force=True)  # with the hidden one
@@ -324,9 +324,9 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         while not update.started.is_set():
             check_not_cancelled(new.id, self.registry)
             now_s = time.monotonic()
-            if update.call_off:
-                raise UpdateCancelled(update.call_off)
-            is_idle = not update.open_calls and now_s > update.heard_s + IDLE_TIMEOUT_S
+            if update.cancel_reason:
+                raise UpdateCancelled(update.cancel_reason)
+            is_idle = not update.open_calls and now_s > update.last_call_s + IDLE_TIMEOUT_S
             if is_idle or now_s > deadline_s:
                 raise Conflict("Docker Compose didn't start the new container")
             with suppress(TimeoutError):
@@ -339,9 +339,9 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         If so, advances the update's step.
         """
         update = self._find_update(reference, is_new=step is ComposeStep.RENAMED)
-        if update is None or update.agent != agent or update.step != step - 1:
+        if update is None or update.user_agent != agent or update.step != step - 1:
             return False
-        if update.new is None or update.call_off:
+        if update.new is None or update.cancel_reason:
             return False
         if step is ComposeStep.RENAMED and new_name.removeprefix("/") != update.old.name:
             return False
@@ -357,8 +357,8 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
             del self.dropped[old_id]
         successors = {}
         for update in (*self.dropped.values(), *self.waiting.values()):
-            is_match = update.agent == agent and update.old.project == project
-            if is_match and update.new and update.step in _PENDING and not update.call_off:
+            is_match = update.user_agent == agent and update.old.project == project
+            if is_match and update.new and update.step in _PENDING and not update.cancel_reason:
                 successors[update.old.id] = update.new
         return successors
 
@@ -398,12 +398,12 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         also cancels the other updates of the same `up`.
         """
         update = self._find_update(reference, is_new=True)
-        if update is None or update.agent != agent or update.step < ComposeStep.RENAMED:
+        if update is None or update.user_agent != agent or update.step < ComposeStep.RENAMED:
             return False
-        if not update.call_off:
+        if not update.cancel_reason:
             update.step = ComposeStep.STARTED
             update.started.set()
-        await update.settled.wait()
+        await update.finished.wait()
         if update.failure is not None:
             await self._cancel_siblings(update)
             raise update.failure
@@ -411,12 +411,14 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
 
     async def _cancel_siblings(self, failed: WaitingUpdate) -> None:
         """Undo the updates that wait for the same `up`, which exits at its first failure."""
-        updates = self._list_waiting(failed.old.project, failed.agent)
+        updates = self._list_waiting(failed.old.project, failed.user_agent)
         siblings = [update for update in updates if update.step is ComposeStep.LISTED]
         for sibling in siblings:
-            sibling.call_off = sibling.call_off or f"the update of {failed.old.name} failed"
+            sibling.cancel_reason = (
+                sibling.cancel_reason or f"the update of {failed.old.name} failed"
+            )
         for sibling in siblings:
-            await sibling.settled.wait()
+            await sibling.finished.wait()
 
     @contextmanager
     def tracking_call(self, project: str | None, agent: str) -> Iterator[None]:
@@ -429,7 +431,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         finally:
             for update in updates:
                 update.open_calls -= 1
-                update.heard_s = time.monotonic()
+                update.last_call_s = time.monotonic()
 
     def find_project(self, reference: str) -> str:
         """Return a container's project, or "" if it has none or the reference matches nothing."""
@@ -441,7 +443,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         return [
             update
             for update in self.waiting.values()
-            if update.agent == agent and project in {None, update.old.project}
+            if update.user_agent == agent and project in {None, update.old.project}
         ]
 
     def _find_update(self, reference: str, *, is_new: bool) -> WaitingUpdate | None:
@@ -484,7 +486,7 @@ def _list_shared(host: HostSettings) -> set[str]:
     return {name for name in names if name}
 
 
-def _list_written(container: Container) -> set[str]:
+def _list_writable_sources(container: Container) -> set[str]:
     """Return the volume names and bind sources that the container can write, except sockets."""
     sources = {point.name or point.source for point in container.mounts if point.rw}
     return {source for source in sources if source and not source.endswith(".sock")}

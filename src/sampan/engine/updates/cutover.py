@@ -76,7 +76,7 @@ class ContainerCutover(ContainerOperation, kw_only=True):
 
     def _publish_withheld_events(self, successor: Container) -> None:
         """Publish the events that were withheld, as if the container had just been started."""
-        self.events.hidden.discard(successor.id)
+        self.events.hidden_ids.discard(successor.id)
         self.publish(successor, "create")
         if successor.state.pid:
             for membership in successor.networks.values():

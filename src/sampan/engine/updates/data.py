@@ -113,11 +113,11 @@ class UpdateData(ContainerOperation, kw_only=True):
         for link in source.links:  # replacing a symlink would redirect a revert to any directory
             parent = DataLocation(str(link.parent), link.parent)
             for writer in await self.claims.users.list_possible_writers([parent]):
-                uses = self.claims.users.get_cached_mounts(writer)
-                if any(use.is_writable and use.place.contains(link) for use in uses):
+                mounts = self.claims.users.get_cached_mounts(writer)
+                if any(use.is_writable and use.location.contains(link) for use in mounts):
                     return SnapshotObstacle(f"{writer.display_name} can change the symlink {link}")
         try:
-            find = partial(self.get_snapshots(source).find_obstacle, is_limited=is_limited)
+            find = partial(self.get_snapshots(source).find_obstacle, apply_limits=is_limited)
             return await self.workers.run(find)
         except OSError as error:
             return SnapshotObstacle(SystemFailed(error).message)
@@ -156,7 +156,7 @@ class UpdateData(ContainerOperation, kw_only=True):
             obstacle = await self._find_obstacle(source, containers[0], is_limited=False)
             if obstacle is None:
                 sources.append(source)
-            elif obstacle.is_lack_of_room:
+            elif obstacle.is_disk_full:
                 raise Conflict(f"no snapshot of {source.name} can be taken: {obstacle.reason}")
         # Under Docker Compose a dependency's successor may exist, and wait for this very call.
         unstarted_ids = set()

@@ -315,17 +315,19 @@ class DataRollback(ContainerOperation, kw_only=True):
 
         For the containers in `request.Replaced`, requests wait up to 30 s longer.
         """
-        returning = self.live.expected_restarts
-        returning.update((user.id, inf) for user in users if user.state.running)
+        expected_restarts = self.live.expected_restarts
+        expected_restarts.update((user.id, inf) for user in users if user.state.running)
         try:
             await self._restore(snapshots_by_location, users, project, request)
         finally:
             for user in users:
-                returning.pop(user.id, None)
+                expected_restarts.pop(user.id, None)
         deadline = time.monotonic() + REPLACEMENT_START_TIMEOUT_S
-        for identifier in [key for key in returning if key not in self.registry]:
-            del returning[identifier]
-        returning.update((user.id, deadline) for user in users if user.id in request.Replaced)
+        for identifier in [key for key in expected_restarts if key not in self.registry]:
+            del expected_restarts[identifier]
+        expected_restarts.update(
+            (user.id, deadline) for user in users if user.id in request.Replaced
+        )
 
     async def _restore(
         self,

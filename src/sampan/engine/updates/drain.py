@@ -145,7 +145,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         return [
             connection
             for connection in self.open
-            if not connection.silent_s > IDLE_S
+            if not connection.send_idle_s > IDLE_S
             and self._last_request_at.get(connection.remote_port, -inf) < cutoff
         ]
 
@@ -158,7 +158,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         """
         now = time.monotonic()
         is_quiet = now > self._quiet_deadline or all(
-            connection.silent_s for connection in self.open
+            connection.send_idle_s for connection in self.open
         )
         return (
             now > self._new_connections_until

@@ -72,7 +72,7 @@ class UpdateGate(ContainerFeature, kw_only=True):
     """Closes the gate of a stop-first successor before its process starts."""
 
     find_sandbox: Callable[[ContainerId], Path]
-    _unvisited: set[ContainerId] = field(default_factory=set)  # the gate admitted nothing
+    _never_reached: set[ContainerId] = field(default_factory=set)  # the gate admitted nothing
 
     async def acquire(self, container: Container, run: RunEnvironment) -> RunEnvironment:
         """Close the gate if the container is a stop-first successor; return `run` unchanged."""
@@ -89,7 +89,7 @@ class UpdateGate(ContainerFeature, kw_only=True):
         if _is_gated(container):
             with suppress(OSError):
                 if _count_admitted(self.find_sandbox(container.id)) == 0:
-                    self._unvisited.add(container.id)
+                    self._never_reached.add(container.id)
 
     async def close(self, container: Container, peers: Sequence[Container] = ()) -> None:
         """Block new connections to a container with its own network. A failure is only logged."""
@@ -121,10 +121,10 @@ class UpdateGate(ContainerFeature, kw_only=True):
         if not has_visible_listeners:
             return any(list_port_requests(new.config, new.host))
         async with self.registry.lock(new.id):  # held until its exit has been handled
-            return new.id not in self._unvisited
+            return new.id not in self._never_reached
 
     def forget(self, identifier: ContainerId) -> None:
-        self._unvisited.discard(identifier)
+        self._never_reached.discard(identifier)
 
 
 def has_own_network(container: Container) -> bool:

@@ -22,13 +22,13 @@ def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
         for outcome in outcomes
         if outcome.Result is not DataResult.DEPENDENCY
     ]
-    needed = [
+    dependency_names = [
         describe_volume(outcome.Place)
         for outcome in outcomes
         if outcome.Result is DataResult.DEPENDENCY
     ]
-    if needed:
-        clauses.append(f"{', '.join(needed)} of its dependencies may have been changed")
+    if dependency_names:
+        clauses.append(f"{', '.join(dependency_names)} of its dependencies may have been changed")
     return "; ".join(clauses)
 
 

@@ -47,7 +47,7 @@ class DomainConnections:
         """
         is_pooled = connection.local_port in self._pooled_ports and self._is_from_host(connection)
         if is_pooled and connection.is_order_unknown:
-            return replace(connection, silent_s=0.0, is_answer_due=True)
+            return replace(connection, send_idle_s=0.0, is_response_due=True)
         return connection
 
     def _is_from_host(self, connection: TcpConnection) -> bool:

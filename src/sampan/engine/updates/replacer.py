@@ -112,7 +112,7 @@ class Replacer(ContainerOperation, kw_only=True):
     undoer: UpdateUndo
     histories: ProjectHistories
     watch: ReadinessWatch
-    handover: ContainerCutover
+    cutover: ContainerCutover
     gate: UpdateGate
     requests: RunningRequests
 
@@ -184,7 +184,7 @@ class Replacer(ContainerOperation, kw_only=True):
             else:  # a user's start may be in progress
                 await self.stopper.get_after_start(old_id)
             await pass_point(StoppingPoint.COMMITTING)
-            successor = await self.handover.commit(
+            successor = await self.cutover.commit(
                 old_id, new.id, read_policy(new.control_labels).drain_s
             )
         except Exception as error:
@@ -234,7 +234,7 @@ class Replacer(ContainerOperation, kw_only=True):
         has_shared_data = await self.claims.users.has_shared_data(old, new)
         others = self.registry.list_all()
         reason = explain_stop_first(old, new, policy, others, has_shared_data=has_shared_data)
-        if self.handover.networking.service.needs_link_rules and self._list_link_parents(old):
+        if self.cutover.networking.service.needs_link_rules and self._list_link_parents(old):
             reason = reason or "the firewall rules for its links refer to its address"
         return planned, reason or options.stop_first
 
@@ -260,11 +260,11 @@ class Replacer(ContainerOperation, kw_only=True):
         )
         await pass_point(StoppingPoint.PLANNED)
         new = replace(new, succession=succession, lineage="" if old.project else old.history_key)
-        self.events.hidden.add(new.id)
+        self.events.hidden_ids.add(new.id)
         try:
             await self.creator.create_all([replace(planned, container=new)])
         except BaseException:
-            self.events.hidden.discard(new.id)
+            self.events.hidden_ids.discard(new.id)
             raise
         return self.registry.get(new.id), reason
 
@@ -316,7 +316,7 @@ class Replacer(ContainerOperation, kw_only=True):
         await pass_point(StoppingPoint.NEW_STARTED)
 
     async def _list_pid_sharer_ports(
-        self, old: Container, listened: frozenset[int]
+        self, old: Container, listening_ports: frozenset[int]
     ) -> frozenset[int]:
         """Return the ports that sharers of a PID namespace serve in the old container's network.
 
@@ -328,7 +328,7 @@ class Replacer(ContainerOperation, kw_only=True):
             if other.id == old.id or not other.host.PidMode.startswith("container:"):
                 continue
             if (find_network_owner(other, self.registry.find) or other).id == owner.id:
-                for port in listened:
+                for port in listening_ports:
                     if await self.workers.run(has_listener, other, port):
                         ports.add(port)
         return frozenset(ports)
@@ -454,7 +454,7 @@ class Replacer(ContainerOperation, kw_only=True):
                     _await_recovery(self._retire(container)), what=f"retire {container.id}"
                 )
                 continue
-            self.events.hidden.add(container.id)
+            self.events.hidden_ids.add(container.id)
             if (
                 container.replacement_state.role == record.ROLE_STOP_FIRST
                 and container.replacement_state.listened is not None

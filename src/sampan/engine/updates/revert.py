@@ -44,19 +44,19 @@ class DataReverter(ContainerOperation, kw_only=True):
         locations = await self.claims.users.list_writable_sources([new])
         results = [await self._revert_if_safe(new, location) for location in locations]
         outcomes = {outcome.Place: outcome for outcome in results if outcome}
-        needed = self.data.list_dependencies([new])
+        dependencies = self.data.list_dependencies([new])
         if new.state.started_ns:
             own_paths = {location.path for location in locations}
-            for location in await self.claims.users.list_writable_sources(needed):
+            for location in await self.claims.users.list_writable_sources(dependencies):
                 if location.path not in own_paths:
                     fallback = await self._make_change_snapshot_outcome(new, location, reason="")
                     outcomes[location.name] = replace(fallback, Result=DataResult.DEPENDENCY)
         migrations = {  # with the containers whose data each could reach
             migration.name: [migration, *self.data.list_dependencies([migration])]
-            for migration in (self._list_migrations(new, needed, change) if change else ())
+            for migration in (self._list_migrations(new, dependencies, change) if change else ())
         }
         if new.replacement_state.is_prepared:
-            migrations["a pre_start hook"] = [new, *needed]
+            migrations["a pre_start hook"] = [new, *dependencies]
         for migration, reachable in migrations.items():
             for location in await self.claims.users.list_writable_sources(reachable):
                 previous = outcomes.get(location.name)
@@ -66,7 +66,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         return list(outcomes.values())
 
     def _list_migrations(
-        self, new: Container, needed: Sequence[Container], change: ProjectChange
+        self, new: Container, dependencies: Sequence[Container], change: ProjectChange
     ) -> list[Container]:
         """Return the dependencies that are newer than the old version, and have exited.
 
@@ -79,7 +79,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         updated = self.claims.users.list_updating(include_draining=True)
         return [
             container
-            for container in needed
+            for container in dependencies
             if container.created_ns > old.created_ns
             and container.state.started_ns // NANOS >= change.Time
             and not container.state.running
@@ -223,5 +223,5 @@ class DataReverter(ContainerOperation, kw_only=True):
 
 def _make_reverted_outcome(location: DataLocation, undo_snapshot: VolumeSnapshot) -> DataOutcome:
     """Return a REVERTED outcome with the undo snapshot's name, or its path for a bind mount."""
-    snapshot_ref = undo_snapshot.name if location.is_volume else str(undo_snapshot.folder)
+    snapshot_ref = undo_snapshot.name if location.is_volume else str(undo_snapshot.directory)
     return DataOutcome(Place=location.name, Result=DataResult.REVERTED, Snapshot=snapshot_ref)

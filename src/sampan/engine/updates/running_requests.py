@@ -51,17 +51,17 @@ def may_carry_request(connection: TcpConnection, *, is_proxied: bool) -> bool:
     """
     if connection.received_bytes < _MIN_REQUEST_BYTES:
         return False
-    if is_proxied and connection.is_answer_due:
+    if is_proxied and connection.is_response_due:
         return connection.sent_bytes <= _CONTINUE_BYTES
-    return connection.silent_s < STREAM_GAP_S
+    return connection.send_idle_s < STREAM_GAP_S
 
 
 def has_client_resumed(previous: TcpConnection, current: TcpConnection) -> bool:
     """Return whether the client has sent data after a response, between two polls. Pure."""
     if current.received_bytes == previous.received_bytes or current.sent_bytes <= _CONTINUE_BYTES:
         return False
-    was_answered = previous.sent_bytes > _CONTINUE_BYTES and not previous.is_answer_due
-    return was_answered or (current.sent_bytes > previous.sent_bytes and current.is_answer_due)
+    was_answered = previous.sent_bytes > _CONTINUE_BYTES and not previous.is_response_due
+    return was_answered or (current.sent_bytes > previous.sent_bytes and current.is_response_due)
 
 
 def is_websocket_frame(start: bytes, size_bytes: int) -> bool:

@@ -20,7 +20,7 @@ from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.symptoms import SymptomKind, find_symptom
-from sampan.engine.updates.changed_data import ChangedData, UnsettledData
+from sampan.engine.updates.changed_data import ChangedData, UnresolvedData
 from sampan.engine.updates.gate import UpdateGate
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.outcomes import (
@@ -196,7 +196,7 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         old_exists = new.replacement_state.other in self.registry  # protects inherited volumes
         with suppress(NotFound, RemovalInProgress):
             await self.remover.remove(new.id, force=True, volumes=old_exists)
-        self.events.hidden.discard(new.id)
+        self.events.hidden_ids.discard(new.id)
         self.gate.forget(new.id)
         await self.changed_data.expire_snapshots()
         name = new.display_name
@@ -240,10 +240,10 @@ class UpdateUndo(ContainerOperation, kw_only=True):
                     new.id, partial(_mark_undone, outcomes=outcomes)
                 )
         await self.data_reverter.drop_snapshots(new, outcomes)
-        earlier = await self.changed_data.find_unsettled(old)
+        earlier = await self.changed_data.find_unresolved(old)
         is_problem = bool(earlier.outcomes) or _is_problem(new, outcomes)
         outcomes = merge_outcomes(earlier.outcomes, outcomes)
-        unresolved = UnsettledData(outcomes, change.Number if change else 0)
+        unresolved = UnresolvedData(outcomes, change.Number if change else 0)
         command = ""
         if can_revert(outcomes) or has_dependency_snapshot(outcomes):
             command = await self.changed_data.make_rollback_command(old, unresolved)

@@ -35,7 +35,7 @@ from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.audit.actors import AuditActor, get_actor
 from sampan.hub.audit.entries import audit_action
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 CACHE_TTL_S = 60.0
 MAX_CACHE_ENTRIES = 1000
@@ -67,7 +67,7 @@ class PasswordDirectory(Protocol):
         """Return the account if the password is right. Raises Unavailable, Unauthenticated."""
 
 
-class Authenticator(Collaborator, kw_only=True):
+class Authenticator(BaseComponent, kw_only=True):
     """Checks credentials and issues sessions and tokens. Blocking and thread-safe."""
 
     database: HubDatabase

@@ -75,14 +75,14 @@ class VisibleRepository(Struct, frozen=True):
     """A repository together with one caller's rights on it."""
 
     repository: HubRepository
-    standing: AccessContext
+    access_context: AccessContext
 
     @property
     def level(self) -> Level:
-        return find_level(self.standing)[0]
+        return find_level(self.access_context)[0]
 
     def is_allowed(self, right: Right) -> bool:
-        return decide(self.standing, right).allowed
+        return decide(self.access_context, right).allowed
 
 
 class RepositoryNotFound(NotFound):

@@ -61,7 +61,7 @@ class Claims(Struct, frozen=True):
     stamp: str = ""
     grants: tuple[Grant, ...] = ()
     # Whether permissions are checked again on every request.
-    anew: bool = False
+    needs_recheck: bool = False
     token_id: str = ""  # the access token that was exchanged for this registry token
 
 
@@ -184,7 +184,7 @@ class Signer:
             scope=claims.get("scope"),
             stamp=claims.get("stamp") or "",
             grants=grants,
-            anew=bool(claims.get("anew")),
+            needs_recheck=bool(claims.get("anew")),
             token_id=str(claims.get("token") or ""),
         )
 

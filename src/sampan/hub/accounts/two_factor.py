@@ -34,7 +34,7 @@ from sampan.hub.audit.entries import audit_action
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 log = logging.getLogger(__name__)
 
@@ -196,7 +196,7 @@ def disable(connection: Connection, account: Account) -> None:
     audit_action(connection, "user.codes.off", account.name)
 
 
-class TwoFactorLogin(Collaborator, kw_only=True):
+class TwoFactorLogin(BaseComponent, kw_only=True):
     """Issues tickets and checks codes. Blocking and thread-safe."""
 
     database: HubDatabase

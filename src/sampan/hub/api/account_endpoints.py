@@ -56,9 +56,9 @@ async def log_in(call: ApiCall, given: _LoginBody) -> Json | web.Response:
     """
     services = call.services
     attempt = LoginAttempt(given.username, given.password, call.address)
-    caller = await services.workers.run(services.logins.authenticate_first_factor, attempt)
+    caller = await services.workers.run(services.authenticator.authenticate_first_factor, attempt)
     if caller.account and caller.account.has_codes and caller.scope is None:
-        return _make_code_challenge(services.second_step.issue_ticket(caller.account))
+        return _make_code_challenge(services.two_factor.issue_ticket(caller.account))
     return await _finish_login(call, caller)
 
 
@@ -79,7 +79,7 @@ async def log_in_with_code(call: ApiCall, given: _TwoFactorBody) -> Json | web.R
 
     A wrong code gives a 401 with the same ticket. Raises TicketExpired, TooManyAttempts.
     """
-    check = call.services.second_step.authenticate
+    check = call.services.two_factor.authenticate
     ticket = given.login_2fa_token
     try:
         account = await call.services.workers.run(check, ticket, given.code, call.address)
@@ -90,7 +90,7 @@ async def log_in_with_code(call: ApiCall, given: _TwoFactorBody) -> Json | web.R
 
 async def _finish_login(call: ApiCall, caller: users.Principal) -> Json:
     """Audit the login and return `{"token"}`, plus "refresh_token" for `?refresh_token=true`."""
-    authenticator = call.services.logins
+    authenticator = call.services.authenticator
     await call.services.workers.run(authenticator.audit_login, caller)
     body = {"token": authenticator.issue_api_token(caller)}
     if call.query("refresh_token") == "true":
@@ -105,7 +105,7 @@ async def issue_api_token(call: ApiCall, given: _TokenLoginBody) -> Json:
     access token.
     """
     attempt = LoginAttempt(given.identifier, given.secret, call.address)
-    caller = await call.services.workers.run(call.services.logins.authenticate, attempt)
+    caller = await call.services.workers.run(call.services.authenticator.authenticate, attempt)
     return {"access_token": (await _finish_login(call, caller))["token"]}
 
 
@@ -154,7 +154,7 @@ def list_tokens(call: ApiCall, connection: Connection) -> Json:
     """Describe a page of the caller's tokens, with `active_count`. Requires the admin scope."""
     account = call.require_account(scope=TokenScope.ADMIN)
     paging = call.parse_paging()
-    tokens, count, active = access_tokens.list_tokens(connection, account.id, **paging.window)
+    tokens, count, active = access_tokens.list_tokens(connection, account.id, **paging.limit_offset)
     rows = [serializers.describe_access_token(token, account) for token in tokens]
     return call.page(paging, count, rows, active_count=active)
 

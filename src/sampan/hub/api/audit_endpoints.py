@@ -28,7 +28,7 @@ def list_logs(call: ApiCall, connection: Connection) -> Json:
         from_ns=parse_time_ns(call.query("from"), "from"),
         to_ns=parse_time_ns(call.query("to"), "to"),
     )
-    entries, _ = list_entries(connection, audit_filter, **call.parse_paging(PAGE_SIZE).window)
+    entries, _ = list_entries(connection, audit_filter, **call.parse_paging(PAGE_SIZE).limit_offset)
     return {"logs": [_describe_entry(entry) for entry in entries]}
 
 

@@ -118,7 +118,7 @@ def list_all(call: ApiCall, connection: Connection) -> Json:
     """Describe a page of the repository's builds."""
     paging = call.parse_paging()
     repository_id = call.require_right(connection).repository.id
-    builds, count = queue.list_builds(connection, repository_id, **paging.window)
+    builds, count = queue.list_builds(connection, repository_id, **paging.limit_offset)
     return call.page(paging, count, map(_describe_build, builds))
 
 

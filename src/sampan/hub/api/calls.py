@@ -149,9 +149,9 @@ async def authenticate(request: web.Request, services: HubServices) -> Principal
     authorization = parse_authorization(request)
     if authorization.scheme == "basic":
         attempt = decode_basic(request, authorization.value)
-        return await services.workers.run(services.logins.authenticate, attempt)
+        return await services.workers.run(services.authenticator.authenticate, attempt)
     if authorization.scheme:
         return await services.workers.run(
-            services.logins.authenticate_api_token, authorization.value
+            services.authenticator.authenticate_api_token, authorization.value
         )
     return ANONYMOUS

@@ -56,7 +56,7 @@ async def invite(call: ApiCall, given: _BulkInviteBody) -> Json:
     if len(given.invitees) > MAX_INVITEES:
         raise InvalidArgument(f"at most {MAX_INVITEES} invitees at once")
     if not given.dry_run:
-        call.services.post.charge_account(account.name, len(given.invitees))
+        call.services.mailer.charge_account(account.name, len(given.invitees))
     invitations.parse_role(given.role)
 
     def create_invitations(connection: Connection) -> list[tuple[str, str, Invitation | None, str]]:
@@ -135,7 +135,7 @@ async def resend(call: ApiCall) -> web.Response | None:
     Counts against the caller's email rate limit. Returns None, or the invitation with `invite_url`
     if email is not configured.
     """
-    call.services.post.charge_account(call.require_account().name)
+    call.services.mailer.charge_account(call.require_account().name)
 
     def renew(connection: Connection) -> tuple[Invitation, str]:
         invitation, _ = _get_managed_invitation(connection, call)

@@ -76,11 +76,11 @@ def _describe_operation(endpoint: ApiRoute) -> dict[str, Any]:
             _describe_parameter(name, "path") for name in _PATH_PARAMETER.findall(endpoint.path)
         ],
         "responses": {
-            str(endpoint.success): _describe_success(endpoint),
+            str(endpoint.success_status): _describe_success(endpoint),
             "default": _ERROR_RESPONSE,
         },
     }
-    if endpoint.open:
+    if endpoint.skip_auth:
         operation["security"] = []
     if _is_paged(endpoint):
         operation["parameters"] += [
@@ -102,7 +102,7 @@ def _is_paged(endpoint: ApiRoute) -> bool:
 
 def _describe_success(endpoint: ApiRoute) -> dict[str, Any]:
     """Describe a route's successful response: a page, an object, or no content for 204 and HEAD."""
-    if endpoint.success == 204 or endpoint.method == "HEAD":
+    if endpoint.success_status == 204 or endpoint.method == "HEAD":
         return {"description": endpoint.summary}
     schema = {"$ref": "#/components/schemas/Page"} if _is_paged(endpoint) else {"type": "object"}
     return {

@@ -18,7 +18,7 @@ from sampan.hub.accounts.teams import Team
 from sampan.hub.api import serializers
 from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.automation.ownership_transfer import (
-    HandoverChoice,
+    TakeoverChoice,
     change_member,
     change_two_factor_required,
 )
@@ -101,16 +101,16 @@ def _escape_formula(cell: str) -> str:
     return f"'{cell}" if cell[:1] in {"=", "+", "-", "@", "\t", "\r"} else cell
 
 
-def parse_automation_choice(call: ApiCall) -> HandoverChoice:
+def parse_automation_choice(call: ApiCall) -> TakeoverChoice:
     """Return the `automation` query parameter, for webhooks and builds that a change would stop.
 
     The default lets them stop, because scripts written for Docker Hub do not send the parameter.
     Raises InvalidArgument for an unknown value.
     """
-    choice = call.query("automation", HandoverChoice.LEAVE)
-    if choice not in set(HandoverChoice):
-        raise InvalidArgument(f"automation is {', '.join(HandoverChoice)}")
-    return HandoverChoice(choice)
+    choice = call.query("automation", TakeoverChoice.LEAVE)
+    if choice not in set(TakeoverChoice):
+        raise InvalidArgument(f"automation is {', '.join(TakeoverChoice)}")
+    return TakeoverChoice(choice)
 
 
 def set_member(call: ApiCall, connection: Connection, given: _RoleBody) -> Json:

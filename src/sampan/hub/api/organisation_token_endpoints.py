@@ -63,7 +63,7 @@ def list_tokens(call: ApiCall, connection: Connection) -> Json:
     """Describe a page of the organisation's tokens, newest first; `total` repeats `count`."""
     paging = call.parse_paging()
     listed_tokens, count = tokens.list_tokens(
-        connection, call.require_ownership(connection), **paging.window
+        connection, call.require_ownership(connection), **paging.limit_offset
     )
     return call.page(
         paging, count, map(serializers.describe_organisation_token, listed_tokens), total=count

@@ -29,7 +29,7 @@ async def list_packages(call: ApiCall) -> Json:
     digest, inventory = await call.read(load_inventory)
     if inventory is None:
         raise NotFound("the image hasn't been scanned yet", hint="try again in a minute")
-    finder = call.services.faults
+    finder = call.services.vulnerability_finder
     find = finder.find if finder else make_unchecked_findings
     findings = await call.services.workers.run(find, inventory)
     return {
@@ -39,7 +39,7 @@ async def list_packages(call: ApiCall) -> Json:
         "problem": inventory.problem,
         "unchecked": findings.unchecked,
         "packages": [
-            asdict(package) | {"faults": findings.faults.get(package, ())}
+            asdict(package) | {"faults": findings.vulnerabilities.get(package, ())}
             for package in inventory.packages
         ],
     }
@@ -54,5 +54,5 @@ def search_packages(call: ApiCall, connection: Connection) -> Json:
     paging = call.parse_paging()
     if not query.strip():
         raise InvalidArgument("q must be a package name, optionally followed by a version")
-    images, count = find_images(connection, call.caller, query, **paging.window)
+    images, count = find_images(connection, call.caller, query, **paging.limit_offset)
     return call.page(paging, count, images)

@@ -82,7 +82,7 @@ def list_repositories(call: ApiCall, connection: Connection) -> Json:
     namespace = call.get_path_param("namespace")
     name = call.query("name")
     repositories, count = catalog.list_in_namespace(
-        connection, call.caller, namespace, words=name, ordering=ordering, **paging.window
+        connection, call.caller, namespace, words=name, ordering=ordering, **paging.limit_offset
     )
     sizes = catalog.count_stored_bytes(connection, repositories)
     rows = [
@@ -105,7 +105,7 @@ def create_repository(call: ApiCall, connection: Connection, given: _NewReposito
         is_private=given.is_private,
         description=given.description,
         full_description=given.full_description or "",
-        quotas=call.services.plan,
+        quotas=call.services.quotas,
     )
     visible = require_readable(connection, call.caller, repository.namespace, repository.name)
     return _describe(call, connection, visible)
@@ -148,7 +148,7 @@ def edit_repository(call: ApiCall, connection: Connection, given: _RepositoryCha
     the edit right.
     """
     path = call.repository
-    quotas = call.services.plan
+    quotas = call.services.quotas
     if given.name is not None:
         moves.rename(connection, call.caller, *path, to=given.name)
     if given.namespace is not None:
@@ -170,7 +170,7 @@ def edit_repository(call: ApiCall, connection: Connection, given: _RepositoryCha
 def set_privacy(call: ApiCall, connection: Connection, given: _Privacy) -> Json:
     """Make the repository private or public, and return `{}`. Requires the edit right."""
     repository = call.require_right(connection).repository
-    edits.edit(connection, repository, is_private=given.is_private, quotas=call.services.plan)
+    edits.edit(connection, repository, is_private=given.is_private, quotas=call.services.quotas)
     return {}
 
 
@@ -181,7 +181,7 @@ async def remove_repository(call: ApiCall) -> Json:
     """
     call.require_account()
     uploads = await call.write(edits.remove, call.caller, *call.repository)
-    await call.services.drop_uploads(uploads)
+    await call.services.remove_uploads(uploads)
     return {}
 
 
@@ -201,7 +201,7 @@ def list_tags(call: ApiCall, connection: Connection) -> Json:
     repository = call.require_readable(connection).repository
     ordering = _TAG_ORDER.get(call.query("ordering"), "newest")
     listed_tags, count = tags.list_tags(
-        connection, repository.id, name=call.query("name"), ordering=ordering, **paging.window
+        connection, repository.id, name=call.query("name"), ordering=ordering, **paging.limit_offset
     )
     attachments_by_tag = attachments.list_for_tags(connection, repository.id, listed_tags)
     rows = [
@@ -224,7 +224,7 @@ def remove_tag(call: ApiCall, connection: Connection) -> None:
     repository = call.require_right(connection, Right.DELETE_TAGS).repository
     services = call.services
     edits.remove_tags(
-        connection, repository, [call.get_path_param("tag")], services.plan, services.room
+        connection, repository, [call.get_path_param("tag")], services.quotas, services.disk_space
     )
 
 
@@ -232,7 +232,7 @@ def search_repositories(call: ApiCall, connection: Connection) -> Json:
     """Describe a page of the repositories that match `?query=` and that the caller may see."""
     paging = call.parse_paging()
     repositories, count = catalog.search(
-        connection, call.caller, call.query("query"), **paging.window
+        connection, call.caller, call.query("query"), **paging.limit_offset
     )
     automated_ids = catalog.filter_automated(connection, repositories)
     rows = [

@@ -47,9 +47,9 @@ class ApiRoute(Struct, frozen=True):
     path: str
     handler: Handler
     summary: str
-    success: int = 200
-    open: bool = False
-    looks: bool = False
+    success_status: int = 200
+    skip_auth: bool = False
+    read_only: bool = False
 
     @property
     def body_type(self) -> type | None:
@@ -113,12 +113,14 @@ ENDPOINTS = [
     ApiRoute("GET", _BUILDS + "/{id}", build.get, "One build"),
     ApiRoute("GET", _BUILDS + "/{id}/log", build.get_log, "A build's log, as text"),
     ApiRoute("POST", _BUILDS + "/{id}/cancel", build.cancel, "Cancel a build", 202),
-    ApiRoute("POST", "/v2/users/login", account.log_in, "Log in; returns a token", open=True),
-    ApiRoute("POST", "/v2/users/2fa-login", account.log_in_with_code, "Send a 2FA code", open=True),
+    ApiRoute("POST", "/v2/users/login", account.log_in, "Log in; returns a token", skip_auth=True),
     ApiRoute(
-        "POST", "/v2/auth/token", account.issue_api_token, "Log in; returns a token", open=True
+        "POST", "/v2/users/2fa-login", account.log_in_with_code, "Send a 2FA code", skip_auth=True
     ),
-    ApiRoute("POST", "/v2/logout", account.log_out, "Log out", open=True),
+    ApiRoute(
+        "POST", "/v2/auth/token", account.issue_api_token, "Log in; returns a token", skip_auth=True
+    ),
+    ApiRoute("POST", "/v2/logout", account.log_out, "Log out", skip_auth=True),
     ApiRoute("GET", "/v2/user", account.get_own_account, "The token's account"),
     ApiRoute("GET", "/v2/user/orgs", account.list_own_organisations, "The account's organisations"),
     ApiRoute("GET", "/v2/users/{username}", account.get_profile, "A public profile"),
@@ -154,7 +156,7 @@ ENDPOINTS = [
         _NAMESPACED_REPOSITORY + "/immutabletags/verify",
         rule.verify_immutable,
         "Tags matching a pattern",
-        looks=True,
+        read_only=True,
     ),
     ApiRoute(
         "GET", _NAMESPACED_REPOSITORY + "/retention", rule.get_retention, "Get the retention rule"
@@ -170,7 +172,7 @@ ENDPOINTS = [
         _NAMESPACED_REPOSITORY + "/retention/preview",
         rule.preview_retention,
         "Preview a rule",
-        looks=True,
+        read_only=True,
     ),
     ApiRoute("GET", _RETENTION, rule.get_namespace_retention, "Get the default rule"),
     ApiRoute("PUT", _RETENTION, rule.set_namespace_retention, "Set the default rule"),
@@ -239,7 +241,7 @@ class HubApi:
                 web.route(endpoint.method, endpoint.path + "{slash:/?}", handler, **options)
             )
         names = "|".join(sorted(RESERVED_NAMES))
-        not_found = partial(self._dispatch, ApiRoute("*", "", reject_unknown, "", open=True))
+        not_found = partial(self._dispatch, ApiRoute("*", "", reject_unknown, "", skip_auth=True))
         routes.append(web.route("*", f"/v2/{{name:(?:{names})}}{{rest:(?:/.*)?}}", not_found))
         return routes
 
@@ -252,22 +254,22 @@ class HubApi:
         """
         services = self._services
         try:
-            caller = ANONYMOUS if endpoint.open else await authenticate(request, services)
+            caller = ANONYMOUS if endpoint.skip_auth else await authenticate(request, services)
             identify_actor(caller.name, caller.token_id)
             call = ApiCall(request, services, caller)
             args: list[object] = (
                 [await call.read_body(endpoint.body_type)] if endpoint.body_type else []
             )
-            writes = request.method not in {"GET", "HEAD"} and not endpoint.looks
+            writes = request.method not in {"GET", "HEAD"} and not endpoint.read_only
             if writes and not iscoroutinefunction(endpoint.handler):
                 call.require_account()  # anonymous callers must not queue for the write lock
             result = await call.run_handler(endpoint.handler, *args, writes=writes)
             if result is None:
-                return web.Response(status=endpoint.success)
+                return web.Response(status=endpoint.success_status)
             return (
                 result
                 if isinstance(result, web.Response)
-                else make_json_response(result, endpoint.success)
+                else make_json_response(result, endpoint.success_status)
             )
         except SampanError as error:
             return make_error_response(error)

@@ -106,7 +106,9 @@ def list_deliveries(call: ApiCall, connection: Connection) -> Json:
     """Describe a page of the webhook's deliveries, without payloads."""
     paging = call.parse_paging()
     hook = _get_webhook(call, connection)
-    listed_deliveries, count = deliveries.list_deliveries(connection, hook.id, **paging.window)
+    listed_deliveries, count = deliveries.list_deliveries(
+        connection, hook.id, **paging.limit_offset
+    )
     return call.page(paging, count, map(describe_delivery, listed_deliveries))
 
 

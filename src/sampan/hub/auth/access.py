@@ -46,7 +46,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.v2.access import AuthChallenge, RegistryAction
 from sampan.hub.v2.names import canonicalize, split_repository
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 SERVICE = "sampan-hub"
 RIGHT_BY_ACTION: dict[RegistryAction, Right] = {
@@ -61,7 +61,7 @@ _INSUFFICIENT_SCOPE = "insufficient_scope"
 _INVALID_TOKEN = "invalid_token"  # noqa: S105 - an error code
 
 
-class RegistryAccess(Collaborator, kw_only=True):
+class RegistryAccess(BaseComponent, kw_only=True):
     """Implements RegistryAuthorizer (v2/access.py).
 
     Challenges point to `public_url`. They use the request's own address if `public_url` is empty or
@@ -111,7 +111,7 @@ class RegistryAccess(Collaborator, kw_only=True):
                 raise self._make_challenge(
                     request, (requested,), error=_INSUFFICIENT_SCOPE, reason=reason
                 )
-            if claims.anew:
+            if claims.needs_recheck:
                 await self.database.read(
                     lambda connection: self._authorize(
                         connection, _find_caller(connection, claims), repository, action

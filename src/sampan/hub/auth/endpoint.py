@@ -27,10 +27,10 @@ from sampan.hub.auth.credentials import decode_basic, parse_authorization
 from sampan.hub.auth.grants import limit_grants
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 
-class TokenEndpoint(Collaborator):
+class TokenEndpoint(BaseComponent):
     database: HubDatabase
     workers: Workers
     authenticator: Authenticator

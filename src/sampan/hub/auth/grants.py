@@ -33,7 +33,7 @@ class CreationPolicy(Struct, frozen=True):
     """
 
     private: bool = False
-    plan: DefaultQuotas = field(default_factory=DefaultQuotas)
+    quotas: DefaultQuotas = field(default_factory=DefaultQuotas)
 
 
 def limit_grants(
@@ -100,8 +100,8 @@ def _create_repository(connection: Connection, repository: str, policy: Creation
     private = policy.private or bool(private_by_default)
     if repositories.is_established(connection, repository):
         return
-    check_storage_quota(connection, namespace, policy.plan, extra_bytes=1)
+    check_storage_quota(connection, namespace, policy.quotas, extra_bytes=1)
     if private:
-        check_private_quota(connection, namespace, policy.plan)
+        check_private_quota(connection, namespace, policy.quotas)
     repository_id = repositories.ensure(connection, repository, is_private=private)
     connection.execute(update(rows).filter_by(id=repository_id).values(is_private=private))

@@ -42,7 +42,7 @@ def parse_network(text: str) -> Network:
         raise InvalidArgument(f"{text!r} isn't a network like 10.1.0.0/16") from error
 
 
-class AddressRefused(Denied):
+class AddressNotAllowed(Denied):
     def __init__(self, host: str) -> None:
         super().__init__(
             f"{host} isn't a public address",
@@ -50,7 +50,7 @@ class AddressRefused(Denied):
         )
 
 
-class HostUnknown(Unavailable):
+class HostNotResolved(Unavailable):
     def __init__(self, host: str, reason: str) -> None:
         super().__init__(f"can't resolve {host}: {reason}")
 
@@ -89,22 +89,23 @@ class AddressGuard:
     async def resolve_permitted(self, host: str, port: int) -> str:
         """Resolve the host and return its first permitted address.
 
-        Raises AddressRefused if there is none, and HostUnknown if resolving fails or times out.
+        Raises AddressNotAllowed if there is none, and HostNotResolved if resolving fails or times
+        out.
         """
         try:
             async with asyncio.timeout(RESOLVE_TIMEOUT_S):
                 addresses = await self._resolve(host.strip("[]"), port)
         except TimeoutError as error:
-            raise HostUnknown(host, "timed out") from error
+            raise HostNotResolved(host, "timed out") from error
         except (OSError, UnicodeError) as error:
             reason = getattr(error, "strerror", None) or str(error)
-            raise HostUnknown(host, reason) from error
+            raise HostNotResolved(host, reason) from error
         for text in addresses:
             # An address with a zone (fe80::1%eth0) is local, so it is never permitted.
             address = ipaddress.ip_address(text.partition("%")[0])
             if "%" not in text and self.is_permitted(address):
                 return str(address)
-        raise AddressRefused(host)
+        raise AddressNotAllowed(host)
 
 
 def is_public(address: Address) -> bool:

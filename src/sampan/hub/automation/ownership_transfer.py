@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 token_columns = organisation_tokens.c
 
 
-class HandoverChoice(StrEnum):
+class TakeoverChoice(StrEnum):
     """The choice for webhooks and builds that a change would stop."""
 
     # Refuse the change with AutomationWouldStop, so that the user can choose.
@@ -178,7 +178,7 @@ def list_tokens_created_by(
 def change_rights(
     connection: Connection,
     change: Callable[[], object],
-    choice: HandoverChoice,
+    choice: TakeoverChoice,
     *,
     namespace_id: int | None = None,
     holder: str = "",
@@ -192,7 +192,7 @@ def change_rights(
     authorized = list_authorized(connection, namespace_id=namespace_id, holder=holder)
     tokens = (
         list_tokens_created_by(connection, holder, namespace_id)
-        if choice is HandoverChoice.ASK
+        if choice is TakeoverChoice.ASK
         else []
     )
     change()
@@ -204,12 +204,12 @@ def change_rights(
         for automation in authorized
         if not can_act(connection, automation.holder, automation.repository_id)
     ]
-    if (stopping or tokens) and choice is HandoverChoice.ASK:
+    if (stopping or tokens) and choice is TakeoverChoice.ASK:
         raise AutomationWouldStop(stopping, tokens)
-    if choice is HandoverChoice.TAKE:
+    if choice is TakeoverChoice.TAKE:
         for automation in stopping:
             if automation.can_be_taken:
-                hand_over(connection, automation, automation.namespace)
+                set_holder(connection, automation, automation.namespace)
         stopping = [automation for automation in stopping if not automation.can_be_taken]
     for automation in stopping:
         audit_data = {"what": automation.title, "who": automation.holder}
@@ -222,7 +222,7 @@ def change_rights(
     return stopping
 
 
-def hand_over(connection: Connection, automation: AutomationEntry, holder: str) -> None:
+def set_holder(connection: Connection, automation: AutomationEntry, holder: str) -> None:
     """Make `holder` the account that a webhook or build source runs as, and audit the change."""
     if automation.webhook_id is None:
         condition = build_sources.c.repository_id == automation.repository_id
@@ -239,7 +239,7 @@ def change_member(
     organisation: Organisation,
     name: str,
     role: OrgRole | None,
-    choice: HandoverChoice,
+    choice: TakeoverChoice,
 ) -> list[AutomationEntry]:
     """Give an account a role in the organisation, or with None remove it; see `change_rights`."""
     account = users.get(connection, name)
@@ -253,7 +253,7 @@ def change_two_factor_required(
     connection: Connection,
     organisation: Organisation,
     required: bool,
-    choice: HandoverChoice,
+    choice: TakeoverChoice,
     *,
     by: Account | None = None,
 ) -> list[AutomationEntry]:

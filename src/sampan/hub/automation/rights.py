@@ -45,7 +45,7 @@ def choose_source_holder(visible: VisibleRepository, caller: Principal) -> str:
 
 def choose_webhook_holder(visible: VisibleRepository, caller: Principal) -> str:
     """Return a new webhook's holder: the organisation for owners and editors, else the caller."""
-    if visible.standing.org_role is OrgRole.EDITOR:
+    if visible.access_context.org_role is OrgRole.EDITOR:
         return visible.repository.namespace
     return choose_source_holder(visible, caller)
 

@@ -28,7 +28,7 @@ from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.permissions import OrgRole, TokenScope
 from sampan.hub.automation.ownership_transfer import (
     AutomationEntry,
-    HandoverChoice,
+    TakeoverChoice,
     change_member,
     change_rights,
     change_two_factor_required,
@@ -167,8 +167,8 @@ def _add_take_over_flag(parser: argparse.ArgumentParser) -> None:
         "--take-over",
         action="store_const",
         dest="automation",
-        const=HandoverChoice.TAKE,
-        default=HandoverChoice.LEAVE,
+        const=TakeoverChoice.TAKE,
+        default=TakeoverChoice.LEAVE,
         help="transfer webhooks and builds that would stop to the organisation",
     )
 

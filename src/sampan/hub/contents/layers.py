@@ -53,14 +53,17 @@ class _ShadowedPaths(Struct):
     """The paths that the layers read so far replace or hide in earlier ones."""
 
     names: set[str] = field(default_factory=set)
-    below: set[str] = field(default_factory=set)  # they hide earlier content
+    opaque_directories: set[str] = field(default_factory=set)  # they hide earlier content
 
     def is_shadowed(self, name: str) -> bool:
         """Return whether a later layer replaces or hides the path or one of its parents."""
         if name in self.names:
             return True
         parents = PurePosixPath(name).parents
-        return any(str(parent) in self.names or str(parent) in self.below for parent in parents)
+        return any(
+            str(parent) in self.names or str(parent) in self.opaque_directories
+            for parent in parents
+        )
 
 
 def read_layers(layers: Iterable[AbstractContextManager[Readable]]) -> ImageContents:
@@ -103,7 +106,7 @@ def _read_layer(reader: TarReader, contents: ImageContents, shadowed: _ShadowedP
         name = entry.name.removeprefix("./").strip("/")
         directory, _, basename = name.rpartition("/")
         if basename == _OPAQUE_WHITEOUT:
-            layer_paths.below.add(directory or ".")
+            layer_paths.opaque_directories.add(directory or ".")
         elif basename.startswith(_WHITEOUT_PREFIX):
             layer_paths.names.add(f"{directory}/{basename[len(_WHITEOUT_PREFIX) :]}".lstrip("/"))
         elif entry.kind is TarKind.SYMLINK:
@@ -116,7 +119,7 @@ def _read_layer(reader: TarReader, contents: ImageContents, shadowed: _ShadowedP
             layer_paths.names.add(name)
             _read_file(reader, entry, name, contents)
     shadowed.names |= layer_paths.names
-    shadowed.below |= layer_paths.below
+    shadowed.opaque_directories |= layer_paths.opaque_directories
 
 
 def _is_relevant(name: str, entry: TarEntry) -> bool:

@@ -27,7 +27,7 @@ from sampan.lib.concurrency.reader_process import run_reader
 from sampan.lib.concurrency.tasks import run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.tar.reader import CHUNK
 from sampan.oci.packages.package import Package
 
@@ -53,7 +53,7 @@ class _Manifest(msgspec.Struct, frozen=True):
     layers: list[_Layer] = []
 
 
-class Scanner(Collaborator):
+class Scanner(BaseComponent):
     database: HubDatabase
     storage: StorageDriver
     workers: Workers
@@ -83,7 +83,7 @@ class Scanner(Collaborator):
             if len(layers) > _MAX_LAYERS:
                 raise ScanLimitExceeded(f"it has more than {_MAX_LAYERS} layers")
             feed = partial(self._send_layers, layers[::-1])
-            output = await run_reader(_READER_MODULE, workers=self.workers, feed=feed)
+            output = await run_reader(_READER_MODULE, workers=self.workers, write_input=feed)
             return msgspec.json.decode(output, type=ImageContents), ""
         except Unavailable:  # storage is unreachable: retry in the next round
             raise
@@ -210,14 +210,14 @@ class ScanService:
         self._scanner = Scanner(database, storage, self._workers)
         self._refresh = None
         # The vulnerability index; None if no reports are configured.
-        self.faults: VulnerabilityFinder | None = None
+        self.vulnerability_finder: VulnerabilityFinder | None = None
         if reports_path:
             if not Path(reports_path).exists():
                 raise InvalidArgument(f"--known-faults: {reports_path} doesn't exist")
             from sampan.hub.contents.osv_index import OsvIndex  # half a second of imports
 
             index = OsvIndex(Path(reports_path), root)
-            self.faults = index
+            self.vulnerability_finder = index
             self._refresh = index.refresh
 
     async def run_scanner(self) -> None:

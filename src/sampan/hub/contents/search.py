@@ -55,7 +55,7 @@ class Findings(Struct, frozen=True):
     """Vulnerabilities by package. `unchecked` lists package kinds (`rpm`) without reports."""
 
     # The vulnerabilities of each affected package.
-    faults: Mapping[InstalledPackage, Sequence[Vulnerability]]
+    vulnerabilities: Mapping[InstalledPackage, Sequence[Vulnerability]]
     unchecked: tuple[str, ...]
 
     @property
@@ -64,7 +64,7 @@ class Findings(Struct, frozen=True):
         return len(
             {
                 vulnerability.id
-                for vulnerabilities in self.faults.values()
+                for vulnerabilities in self.vulnerabilities.values()
                 for vulnerability in vulnerabilities
             }
         )

@@ -26,7 +26,7 @@ from sampan.hub.v2.errors import convert_error
 from sampan.hub.v2.names import get_algorithm, make_hasher
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
 
@@ -75,7 +75,7 @@ class Download:
         return self._readable_bytes
 
 
-class DownloadManager(Collaborator):
+class DownloadManager(BaseComponent):
     """The downloads in progress, by registry, repository and digest."""
 
     client: UpstreamClient

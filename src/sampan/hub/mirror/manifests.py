@@ -22,7 +22,7 @@ from sampan.hub.v2.names import compute_digest, get_algorithm, is_digest
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.registry.client import is_missing
 from sampan.registry.failures import BlobCorrupt, ErrorResponse, NoBasicCredentials, Unreachable
 
@@ -72,7 +72,7 @@ def convert_upstream_error(upstream: Upstream, error: SampanError | TimeoutError
     return error
 
 
-class MirrorManifestCache(Collaborator):
+class MirrorManifestCache(BaseComponent):
     """The cache of manifests. A tag is fresh for `age_s`; `clock` is Unix time."""
 
     client: UpstreamClient

@@ -76,12 +76,12 @@ OFFICIAL_PREFIX = "library/"
 
 
 class MirrorRequest(Struct, frozen=True):
-    """A request for mirrored content; with `is_guess` it may be meant for the hub itself."""
+    """A request for mirrored content; with `is_ambiguous` it may be meant for the hub itself."""
 
     upstream: Upstream
     name: str
     target: RequestTarget
-    is_guess: bool = False
+    is_ambiguous: bool = False
 
 
 class Mirror:
@@ -138,14 +138,14 @@ class Mirror:
         @web.middleware
         async def mirror(request: web.Request, handler: Handler) -> web.StreamResponse:
             mirrored = self.match_request(request)
-            if mirrored is None or (mirrored.is_guess and await self._is_local(mirrored.name)):
+            if mirrored is None or (mirrored.is_ambiguous and await self._is_local(mirrored.name)):
                 return await handler(request)
             try:
                 return await self._handle(request, mirrored)
             except ConnectionError as error:
                 return make_error_response(Cancelled(str(error) or "client went away"))
             except Exception as error:  # noqa: BLE001 - the boundary of a request
-                if mirrored.is_guess:
+                if mirrored.is_ambiguous:
                     return await handler(request)
                 return make_error_response(
                     convert_error(error, operation=f"{request.method} {request.path}")
@@ -194,7 +194,7 @@ class Mirror:
         }
         if upstream is None or not is_read or not target.repository.startswith(OFFICIAL_PREFIX):
             return None
-        return MirrorRequest(upstream, target.repository, target, is_guess=True)
+        return MirrorRequest(upstream, target.repository, target, is_ambiguous=True)
 
     async def _is_local(self, name: str) -> bool:
         """Return whether the hub itself has a repository of this name."""

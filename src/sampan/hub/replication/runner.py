@@ -34,7 +34,7 @@ from sampan.hub.v2.repositories import find_id
 from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import Reference
 from sampan.registry.client import PULL_ACTIONS, PUSH_ACTIONS, Registries, Repository
@@ -46,7 +46,7 @@ from sampan.registry.settings import RegistrySettings
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL_S = 5.0
-RENEW_S = 60.0
+CLAIM_RENEWAL_S = 60.0
 
 _CATALOG_SCOPE = "registry:catalog:*"
 
@@ -57,7 +57,7 @@ class _Catalog(msgspec.Struct, frozen=True):
     repositories: list[str] | None = None
 
 
-class ReplicationRunner(Collaborator):
+class ReplicationRunner(BaseComponent):
     """Runs copy rules. `local_address` is the HOST:PORT at which this hub reaches itself."""
 
     database: HubDatabase
@@ -118,7 +118,7 @@ class ReplicationRunner(Collaborator):
     async def _renew_claim(self, rule: ReplicationRule, run_log: "_RunLog") -> None:
         """Store the log and extend the rule's claim every few seconds, until cancelled."""
         while True:
-            await asyncio.sleep(RENEW_S / 30)
+            await asyncio.sleep(CLAIM_RENEWAL_S / 30)
             await self.database.write(rules.renew_claim, rule, run_log.text)
 
     async def _copy(self, rule: ReplicationRule, run_log: "_RunLog") -> None:

@@ -108,7 +108,7 @@ def transfer(
     )
     for automation in automations:
         if not can_act(connection, automation.holder, repository.id):
-            ownership_transfer.hand_over(connection, automation, holder)
+            ownership_transfer.set_holder(connection, automation, holder)
     return moved
 
 

@@ -88,8 +88,8 @@ def preview(connection: Connection, repository_id: int, rule: RetentionRule) -> 
         rule,
         time.time_ns(),
         immutable=immutable,
-        contained=index_images,
-        existing=existing,
+        index_children=index_images,
+        existing_digests=existing,
     )
 
 

@@ -85,8 +85,8 @@ def decide(
     now_ns: int,
     *,
     immutable: Sequence[str] = (),
-    contained: Mapping[str, Collection[str]] | None = None,
-    existing: Collection[str] = (),
+    index_children: Mapping[str, Collection[str]] | None = None,
+    existing_digests: Collection[str] = (),
 ) -> list[TagDecision]:
     """Decide for each tag, newest first, whether the rule keeps it.
 
@@ -95,7 +95,7 @@ def decide(
     tags at all. `index_children` has the images of each index; `existing_digests` are all images in
     the repository, tagged or not.
     """
-    index_images = contained or {}
+    index_images = index_children or {}
     ordered = sorted(tags, key=lambda tag: (-tag.pushed_ns, tag.name))
     images = [tag for tag in ordered if not find_subject_digest(tag.name)]
     if not images:  # as with cosign's COSIGN_REPOSITORY
@@ -119,7 +119,9 @@ def decide(
         )
     for tag in ordered:
         if image := find_subject_digest(tag.name):
-            is_kept = image in kept_digests or (image in existing and image not in removed_digests)
+            is_kept = image in kept_digests or (
+                image in existing_digests and image not in removed_digests
+            )
             reasons[tag.name] = "belongs to an image that stays" if is_kept else ""
     return [TagDecision(tag, reasons[tag.name]) for tag in ordered]
 

@@ -280,7 +280,7 @@ class LdapDirectory:
         return Person(
             subject=entry.subject,
             name=entry.get_first(settings.name_attribute) or name,
-            other_name=entry.get_first(settings.email_attribute),
+            fallback_name=entry.get_first(settings.email_attribute),
             email=entry.get_first(settings.email_attribute),
             full_name=entry.get_first(settings.full_name_attribute),
             groups=frozenset(

@@ -43,12 +43,12 @@ class Person(Struct, frozen=True):
     """An identity provider's user, identified by an immutable `subject`.
 
     `email` is set only if the provider verified it. `groups` are in lower case; None if unknown.
-    `other_name` names the account if `name` has letters that account names can't have.
+    `fallback_name` names the account if `name` has letters that account names can't have.
     """
 
     subject: str
     name: str
-    other_name: str = ""
+    fallback_name: str = ""
     email: str = ""
     full_name: str = ""
     groups: frozenset[str] | None = frozenset()
@@ -142,9 +142,9 @@ def link_account(
 
     Raises Conflict if the subject is linked to another account.
     """
-    holder = find_linked(connection, rules, subject)
-    if holder is not None and holder.id != account.id:
-        raise Conflict(f"that SSO user is already linked to the account {holder.name}")
+    linked_account = find_linked(connection, rules, subject)
+    if linked_account is not None and linked_account.id != account.id:
+        raise Conflict(f"that SSO user is already linked to the account {linked_account.name}")
     provider = rules.provider
     unlink_account(connection, provider, account)
     connection.execute(
@@ -221,14 +221,14 @@ def _create_account(
 ) -> Account:
     """Create an account without a password for the person, with a valid email address confirmed.
 
-    The name is `chosen_name`, or is derived from `name` or else `other_name`. Raises
+    The name is `chosen_name`, or is derived from `name` or else `fallback_name`. Raises
     AccountNameTaken, InvalidAccountName, or Unauthenticated if the rules forbid new accounts.
     """
     if not rules.make_accounts:
         raise Unauthenticated(
             f"{person.name} is known to the identity provider, but has no account on this hub"
         )
-    name = chosen_name or to_account_name(person.name) or to_account_name(person.other_name)
+    name = chosen_name or to_account_name(person.name) or to_account_name(person.fallback_name)
     email = person.email if is_email(person.email) else ""
     try:
         account = users.create(

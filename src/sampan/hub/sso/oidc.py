@@ -149,9 +149,9 @@ class _Tokens(msgspec.Struct, frozen=True):
 
 class _ProviderCache(msgspec.Struct):
     metadata: _Metadata | None = None
-    until_s: float = 0.0
+    metadata_expires_s: float = 0.0
     keys: tuple[dict[str, Any], ...] = ()  # as published (RFC 7517)
-    keys_s: float = -METADATA_TTL_S
+    keys_fetched_s: float = -METADATA_TTL_S
 
 
 class OidcProvider:
@@ -293,7 +293,7 @@ class OidcProvider:
         """
         cache = self._cache
         issuer = self.settings.issuer
-        if cache.metadata is None or time.monotonic() >= cache.until_s:
+        if cache.metadata is None or time.monotonic() >= cache.metadata_expires_s:
             url = issuer.rstrip("/") + "/.well-known/openid-configuration"
             try:
                 metadata = msgspec.convert(await _fetch_json(self._tls, "GET", url), _Metadata)
@@ -302,7 +302,7 @@ class OidcProvider:
             if metadata.issuer.rstrip("/") != issuer.rstrip("/"):
                 raise ProviderUnavailable(f"its issuer is {metadata.issuer}, not {issuer}")
             cache.metadata = metadata
-            cache.until_s = time.monotonic() + METADATA_TTL_S
+            cache.metadata_expires_s = time.monotonic() + METADATA_TTL_S
         return cache.metadata
 
     async def _redeem(self, metadata: _Metadata, form: dict[str, str]) -> _Tokens:
@@ -376,9 +376,9 @@ class OidcProvider:
                 if key.get("kid") == key_id or (key_id is None and len(cache.keys) == 1):
                     # A key without `alg` allows any algorithm of its type (RFC 7517 4.4).
                     return jwt.PyJWK(key, key.get("alg") or header.get("alg"))
-            if time.monotonic() - cache.keys_s < KEY_REFETCH_INTERVAL_S:
+            if time.monotonic() - cache.keys_fetched_s < KEY_REFETCH_INTERVAL_S:
                 break
-            cache.keys_s = time.monotonic()
+            cache.keys_fetched_s = time.monotonic()
             keys = (await _fetch_json(self._tls, "GET", metadata.jwks_uri)).get("keys") or []
             cache.keys = tuple(key for key in keys if key.get("use", "sig") == "sig")
         raise SsoLoginFailed("the token is signed with a key that the provider doesn't publish")
@@ -391,15 +391,15 @@ class OidcProvider:
     def _make_person(self, claims: Mapping[str, Any]) -> Person:
         """Convert claims to a Person, setting `email` only if the provider verified it.
 
-        The name falls back to the email address and then the subject. `other_name` is the address,
-        even if unverified.
+        The name falls back to the email address and then the subject. `fallback_name` is the
+        address, even if unverified.
         """
         email = str(claims.get("email") or "")
         verified = claims.get("email_verified") in {True, "true"}
         return Person(
             subject=str(claims["sub"]),
             name=str(claims.get(self.settings.name_claim) or email or claims["sub"]),
-            other_name=email,
+            fallback_name=email,
             email=email if verified else "",
             full_name=str(claims.get("name") or ""),
             groups=_read_groups(claims, self.settings.groups_claim),

@@ -114,42 +114,42 @@ class S3Driver:
                         stored_object["LastModified"],
                     )
 
-    def put_chunk(self, upload: str, start: int, staged: Path) -> None:
+    def put_chunk(self, upload_id: str, start: int, staged: Path) -> None:
         """Store an upload's bytes from `start` on, for other hubs: see v2/shared_uploads.py."""
         with staged.open("rb") as file, self._translate_errors():
             file.seek(start)
             self._client.upload_fileobj(
-                file, self._bucket, self._make_chunk_key(upload, start), Config=self._transfer
+                file, self._bucket, self._make_chunk_key(upload_id, start), Config=self._transfer
             )
 
-    def list_chunks(self, upload: str) -> Sequence[tuple[int, int]]:
+    def list_chunks(self, upload_id: str) -> Sequence[tuple[int, int]]:
         """Return the start and end offsets of the upload's chunks in the bucket."""
-        prefix = self._make_chunk_key(upload)
+        prefix = self._make_chunk_key(upload_id)
         starts = (
             (int(key.removeprefix(prefix)), size) for key, size, _ in self._list_objects(prefix)
         )
         return [(start, start + size) for start, size in starts]
 
     @contextmanager
-    def open_chunk(self, upload: str, start: int) -> Iterator[BinaryIO]:
+    def open_chunk(self, upload_id: str, start: int) -> Iterator[BinaryIO]:
         """Stream the upload's chunk at `start`. Raises ObjectStoreFailed, also if it is missing."""
         with self._translate_errors():
             response = self._client.get_object(
-                Bucket=self._bucket, Key=self._make_chunk_key(upload, start)
+                Bucket=self._bucket, Key=self._make_chunk_key(upload_id, start)
             )
         with closing(response["Body"]) as body:
             yield body
 
-    def remove_chunks(self, upload: str) -> None:
-        for start, _ in self.list_chunks(upload):
+    def remove_chunks(self, upload_id: str) -> None:
+        for start, _ in self.list_chunks(upload_id):
             with self._translate_errors():
                 self._client.delete_object(
-                    Bucket=self._bucket, Key=self._make_chunk_key(upload, start)
+                    Bucket=self._bucket, Key=self._make_chunk_key(upload_id, start)
                 )
 
-    def _make_chunk_key(self, upload: str, start: int | None = None) -> str:
+    def _make_chunk_key(self, upload_id: str, start: int | None = None) -> str:
         """Return the object key of the upload's chunk at `start`, or the prefix of all."""
-        prefix = self._prefix.removesuffix("blobs/") + f"uploads/{upload}/"
+        prefix = self._prefix.removesuffix("blobs/") + f"uploads/{upload_id}/"
         return prefix if start is None else f"{prefix}{start:015}"
 
     def _make_blob_key(self, digest: str) -> str:

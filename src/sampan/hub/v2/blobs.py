@@ -40,7 +40,7 @@ from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import BlobUnknown, NameUnknown, OperationUnsupported
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 LEASE_RENEWAL_DIVISOR = 4  # a lease is renewed once a quarter of it has elapsed
 
@@ -55,7 +55,7 @@ class VerifiedUpload(Struct, frozen=True, kw_only=True):
     repository_id: int
     digest: str
     size: int
-    upload: str = ""
+    upload_id: str = ""
 
 
 class BlobBeingRemoved(Unavailable):
@@ -63,12 +63,12 @@ class BlobBeingRemoved(Unavailable):
         super().__init__(f"blob {digest} is being removed: try again")
 
 
-class BlobService(Collaborator, kw_only=True):
+class BlobService(BaseComponent, kw_only=True):
     """Commits blobs and links them to repositories. `lease_s` is the garbage collection's."""
 
     database: HubDatabase
     storage: StorageDriver
-    sweep: SweepLock
+    sweep_lock: SweepLock
     workers: Workers
     lease_s: int
     _committing: Counter[str] = field(default_factory=Counter)
@@ -147,7 +147,7 @@ class BlobService(Collaborator, kw_only=True):
         linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
         is_abandoned = (blobs.c.digest == digest) & (blobs.c.state == ARRIVING) & ~linked
         mark = update(blobs).where(is_abandoned).values(state=DELETING)
-        with self.sweep.hold():
+        with self.sweep_lock.hold():
             if not self.database.write_now(lambda connection: connection.execute(mark).rowcount):
                 return
             self.storage.remove(digest)
@@ -212,7 +212,7 @@ class BlobService(Collaborator, kw_only=True):
 
     def _wait_for_sweep(self) -> None:
         """Block until the garbage collection has removed its current batch of blobs."""
-        with self.sweep.hold():
+        with self.sweep_lock.hold():
             pass
 
 
@@ -253,8 +253,8 @@ def _publish(connection: Connection, upload: VerifiedUpload) -> bool:
     if not changed:
         return False
     repositories.link(connection, upload.repository_id, upload.digest)
-    if upload.upload:
-        connection.execute(delete(uploads).filter_by(id=upload.upload))
+    if upload.upload_id:
+        connection.execute(delete(uploads).filter_by(id=upload.upload_id))
     return True
 
 

@@ -30,7 +30,7 @@ class RegistryServices(Struct, frozen=True):
     sender: BlobSender
     pulls: PullCounts
     quotas: QuotaTracker
-    room: DiskSpaceMonitor
+    disk_space: DiskSpaceMonitor
     private_by_default: bool
     lease_s: int
 

@@ -96,7 +96,7 @@ async def put_manifest(call: RegistryCall) -> web.StreamResponse:
     pusher = await call.require("push")
     reference = _read_reference(call)
     payload = await _read_body(call.request)
-    call.parts.room.check(len(payload))  # it goes into the database
+    call.parts.disk_space.check(len(payload))  # it goes into the database
     digest = compute_digest(payload, get_algorithm(reference) if is_digest(reference) else "sha256")
     if is_digest(reference) and digest != reference:
         raise DigestInvalid(reference, f"content has the digest {digest}")
@@ -176,7 +176,7 @@ async def delete_manifest(call: RegistryCall) -> web.StreamResponse:
     """
     await call.require("delete")
     reference = _read_reference(call)
-    is_disk_low = call.parts.room.is_low()
+    is_disk_low = call.parts.disk_space.is_low()
     await call.parts.database.write(
         lambda connection: manifests.remove(
             connection,

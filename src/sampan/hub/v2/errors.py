@@ -60,8 +60,8 @@ class UploadUnknown(RegistryFailure):
     code = "BLOB_UPLOAD_UNKNOWN"
     status = 404
 
-    def __init__(self, upload: str) -> None:
-        super().__init__("blob upload unknown to registry", uuid=upload)
+    def __init__(self, upload_id: str) -> None:
+        super().__init__("blob upload unknown to registry", uuid=upload_id)
 
 
 class DigestInvalid(RegistryFailure):
@@ -162,7 +162,7 @@ class OperationUnsupported(RegistryFailure):
     status = 405
 
 
-class PageUnknown(RegistryFailure):
+class EndpointNotFound(RegistryFailure):
     code = "UNSUPPORTED"
     status = 404
 

@@ -67,7 +67,7 @@ from sampan.hub.db.schema import (
 from sampan.hub.storage.driver import StorageDriver, StoredBlob
 from sampan.hub.v2.releases import match_referenced_link, match_unreferenced_manifest
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
@@ -87,13 +87,13 @@ class GarbageCounts(Struct):
     size_bytes: int = 0
 
 
-class HubGarbageCollector(Collaborator, kw_only=True):
+class HubGarbageCollector(BaseComponent, kw_only=True):
     """Collects garbage. Runs may overlap, because each deletion rechecks its conditions."""
 
     database: HubDatabase
     storage: StorageDriver
     staging: Path
-    sweep: SweepLock
+    sweep_lock: SweepLock
     lease_s: int
     untagged_age_s: int  # 0 keeps manifests without a tag for ever
     upload_age_s: int
@@ -262,7 +262,7 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         """
         count = size_bytes = 0
         while True:
-            with self.sweep.hold():
+            with self.sweep_lock.hold():
                 self.database.write_now(_mark_deleting, garbage=garbage)
                 removed = self._remove_marked()
             count += len(removed)
@@ -273,7 +273,7 @@ class HubGarbageCollector(Collaborator, kw_only=True):
     def _finish_removals(self) -> None:
         """Remove the blobs that an earlier collection left marked for deletion."""
         while True:
-            with self.sweep.hold():
+            with self.sweep_lock.hold():
                 if not self._remove_marked():
                     return
 

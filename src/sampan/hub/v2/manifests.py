@@ -49,7 +49,7 @@ class PushedManifest(Struct, frozen=True):
 
     digest: str
     payload: bytes
-    facts: ManifestMetadata
+    metadata: ManifestMetadata
     platform: PlatformMetadata
     pusher: str | None
 
@@ -89,7 +89,7 @@ def put(
     Also sets the repository's update time and makes a pending repository visible. Raises
     ManifestBlobUnknown, naming each missing part, or Denied if an immutable tag would change.
     """
-    metadata = pushed.facts
+    metadata = pushed.metadata
     missing = [blob for blob in metadata.blobs if not touch_link(connection, repository_id, blob)]
     missing += [
         manifest
@@ -114,7 +114,7 @@ def put(
 
 def _insert(connection: Connection, repository_id: int, pushed: PushedManifest, now: int) -> None:
     """Insert the manifest and its references to blobs and child manifests."""
-    metadata = pushed.facts
+    metadata = pushed.metadata
     platform = pushed.platform
     connection.execute(
         insert(manifests).values(
@@ -167,7 +167,7 @@ def _move_tag(
             repository_id=repository_id,
             tag=name,
             digest=pushed.digest,
-            media_type=pushed.facts.media_type,
+            media_type=pushed.metadata.media_type,
             pusher=pushed.pusher,
             time_ns=now,
         )

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from sampan.hub.accounts.names import OFFICIAL_NAMESPACE, RESERVED_NAMES
-from sampan.hub.v2.errors import DigestInvalid, NameInvalid, PageUnknown, TagInvalid
+from sampan.hub.v2.errors import DigestInvalid, EndpointNotFound, NameInvalid, TagInvalid
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -122,7 +122,7 @@ def compute_digest(payload: bytes, algorithm: str = "sha256") -> str:
 
 
 def parse_path(path: str) -> RequestTarget:
-    """Parse a decoded path that begins with /v2. Raises PageUnknown, NameInvalid."""
+    """Parse a decoded path that begins with /v2. Raises EndpointNotFound, NameInvalid."""
     rest = path.removeprefix("/v2").removeprefix("/")
     if not rest:
         return RequestTarget(RegistryResource.BASE)
@@ -133,7 +133,7 @@ def parse_path(path: str) -> RequestTarget:
 
 
 def _split_path(rest: str, path: str) -> tuple[RegistryResource, str, str]:
-    """Split the path's `rest` after /v2/ into resource, name and item. Raises PageUnknown."""
+    """Split the path's `rest` after /v2/ into resource, name and item. Raises EndpointNotFound."""
     for suffix in ("/blobs/uploads/", "/blobs/uploads"):
         if rest.endswith(suffix):
             return RegistryResource.UPLOADS, rest.removesuffix(suffix), ""
@@ -143,4 +143,4 @@ def _split_path(rest: str, path: str) -> tuple[RegistryResource, str, str]:
     for suffix, resource in _RESOURCE_SUFFIXES:
         if item and head.endswith(suffix):
             return resource, head.removesuffix(suffix), item
-    raise PageUnknown(path)
+    raise EndpointNotFound(path)

@@ -31,7 +31,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, uploads
 from sampan.hub.v2.releases import release_unreferenced_blobs
 from sampan.hub.v2.repositories import find_id, resolve_namespace
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 IDLE_TIMEOUT_S = 600  # an upload that receives no data for this long is considered abandoned
 StagedUpload = tuple[int, float]  # size in bytes, seconds since the last write
@@ -46,7 +46,7 @@ class QuotaUsage(Struct):
     staged: dict[str, int] = field(default_factory=dict)  # by upload
     active: set[str] = field(default_factory=set)  # uploads that a request works on
     # Interrupted or idle uploads, which may be evicted.
-    broken_off: set[str] = field(default_factory=set)
+    abandoned: set[str] = field(default_factory=set)
 
     def check(self, size_bytes: int) -> None:
         """Raise StorageQuotaExceeded unless `size_bytes` fit on top of used and staged bytes."""
@@ -54,32 +54,32 @@ class QuotaUsage(Struct):
         if total + size_bytes > self.quota:
             raise StorageQuotaExceeded(self.name, total, self.quota)
 
-    def reserve(self, upload: str, size: int) -> None:
+    def reserve(self, upload_id: str, size: int) -> None:
         """Count `size` more bytes of an upload.
 
         Raises StorageQuotaExceeded, and then counts none.
         """
         self.check(size)
-        self.staged[upload] = self.staged.get(upload, 0) + size
+        self.staged[upload_id] = self.staged.get(upload_id, 0) + size
 
     def evict_abandoned(self) -> list[str]:
         """Stop counting abandoned uploads and return their ids; the caller removes them.
 
         An upload that is active again is spared and no longer marked as abandoned.
         """
-        abandoned = [upload_id for upload_id in self.broken_off if upload_id not in self.active]
-        self.broken_off.clear()
-        for upload_id in abandoned:
+        evicted = [upload_id for upload_id in self.abandoned if upload_id not in self.active]
+        self.abandoned.clear()
+        for upload_id in evicted:
             self.staged.pop(upload_id, None)
-        return abandoned
+        return evicted
 
-    def end(self, upload: str, *, is_kept: bool) -> None:
+    def end(self, upload_id: str, *, is_committed: bool) -> None:
         """Stop counting an upload as staged. If `is_committed`, add its bytes to `used`."""
-        size = self.staged.pop(upload, 0)
-        self.used += size if is_kept else 0  # the next request reloads the usage
+        size = self.staged.pop(upload_id, 0)
+        self.used += size if is_committed else 0  # the next request reloads the usage
 
 
-class QuotaTracker(Collaborator, kw_only=True):
+class QuotaTracker(BaseComponent, kw_only=True):
     """Tracks the quotas of namespaces; `staging` has each upload's file, named by its id."""
 
     database: HubDatabase
@@ -102,11 +102,11 @@ class QuotaTracker(Collaborator, kw_only=True):
         usage.used = used
         for stale_id in usage.staged.keys() - sizes.keys() - usage.active:
             del usage.staged[stale_id]
-        for upload, (size, idle_s) in sizes.items():
-            if upload not in usage.active:
-                usage.staged[upload] = size
+        for upload_id, (size, idle_s) in sizes.items():
+            if upload_id not in usage.active:
+                usage.staged[upload_id] = size
                 if idle_s > IDLE_TIMEOUT_S:
-                    usage.broken_off.add(upload)
+                    usage.abandoned.add(upload_id)
         return usage
 
     def _read_usage(

@@ -75,10 +75,12 @@ async def handle(services: RegistryServices, request: web.Request) -> web.Stream
         try:
             return await endpoint(RegistryCall(request, target, services))
         except (OSError, StorageQuotaExceeded, DiskFull) as error:
-            reported = services.room.record_rejection() if is_disk_full_error(error) else error
+            reported = (
+                services.disk_space.record_rejection() if is_disk_full_error(error) else error
+            )
             if request.method in PUSH_METHODS:
                 await services.quotas.release_failed_push(
-                    target.repository, is_disk_low=services.room.is_low()
+                    target.repository, is_disk_low=services.disk_space.is_low()
                 )
             raise reported from error
     except ConnectionError as error:

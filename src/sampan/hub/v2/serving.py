@@ -19,7 +19,7 @@ from sampan.hub.stalls import count_unsent
 from sampan.hub.storage.driver import BlobMissing, StorageDriver
 from sampan.hub.v2.errors import API_VERSION_HEADERS, RangeInvalid
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 MAX_CHUNK_BYTES = 1 << 20
 MIN_CHUNK_BYTES = 32 << 10
@@ -77,7 +77,7 @@ def _make_redirect(digest: str, url: str) -> web.Response:
     return web.Response(status=307, headers={**API_VERSION_HEADERS, **headers})
 
 
-class BlobSender(Collaborator):
+class BlobSender(BaseComponent):
     """Answers GET and HEAD for blobs that the caller may read."""
 
     storage: StorageDriver

@@ -18,17 +18,17 @@ from sampan.hub.v2.session import READ_BYTES, BlobUpload
 class UploadChunkStore(Protocol):
     """Stores the chunks of shared uploads. Methods block and raise Unavailable."""
 
-    def put_chunk(self, upload: str, start: int, staged: Path) -> None:
+    def put_chunk(self, upload_id: str, start: int, staged: Path) -> None:
         """Store the file's bytes from `start` on."""
         ...
 
-    def list_chunks(self, upload: str) -> Sequence[tuple[int, int]]:
+    def list_chunks(self, upload_id: str) -> Sequence[tuple[int, int]]:
         """Return start and end (exclusive) of each chunk."""
         ...
 
-    def open_chunk(self, upload: str, start: int) -> AbstractContextManager[BinaryIO]: ...
+    def open_chunk(self, upload_id: str, start: int) -> AbstractContextManager[BinaryIO]: ...
 
-    def remove_chunks(self, upload: str) -> None:
+    def remove_chunks(self, upload_id: str) -> None:
         """Remove all chunks of the upload, if there are any."""
         ...
 

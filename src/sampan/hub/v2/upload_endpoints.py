@@ -163,10 +163,10 @@ class _QuotaCounter:
                 self._call, partial(self._usage.reserve, self._upload_id, size), self._usage
             )
 
-    def end(self, *, is_kept: bool) -> None:
+    def end(self, *, is_committed: bool) -> None:
         """Stop counting the upload as staged: it became a blob (`is_committed`) or was removed."""
         if self._usage is not None:
-            self._usage.end(self._upload_id, is_kept=is_kept)
+            self._usage.end(self._upload_id, is_committed=is_committed)
 
 
 async def _claim_quota(call: RegistryCall, claim: Callable[[], None], usage: QuotaUsage) -> None:
@@ -198,10 +198,10 @@ async def _reserve_quota(call: RegistryCall, session: BlobUpload) -> AsyncIterat
         await _claim_quota(call, partial(usage.check, call.request.content_length or 0), usage)
         yield counter
     except _FATAL_ERRORS:
-        counter.end(is_kept=False)
+        counter.end(is_committed=False)
         raise
     except ConnectionError:
-        usage.broken_off.add(session.id)
+        usage.abandoned.add(session.id)
         raise
     finally:
         usage.active.discard(session.id)
@@ -228,7 +228,7 @@ async def _finish(call: RegistryCall, session: BlobUpload, digest: str) -> None:
                     repository_id=session.repository_id,
                     digest=digest,
                     size=session.size,
-                    upload=session.id if session.is_resumable else "",
+                    upload_id=session.id if session.is_resumable else "",
                 ),
                 session.path,
                 call.parts.quotas.make_check(call.target.repository),
@@ -236,7 +236,7 @@ async def _finish(call: RegistryCall, session: BlobUpload, digest: str) -> None:
         except BaseException:
             session.reopen()
             raise
-        counter.end(is_kept=True)
+        counter.end(is_committed=True)
 
 
 async def _get_session(call: RegistryCall) -> BlobUpload:

@@ -25,7 +25,7 @@ from sampan.hub.v2.session import BlobUpload
 from sampan.hub.v2.shared_uploads import UploadChunkStore, fetch_chunks, publish_chunk
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +34,7 @@ MAX_CACHED_SESSIONS = 1000  # sessions cached with their hash state; any excess 
 ReserveQuota = Callable[[int], Awaitable[None]]
 
 
-class BlobUploads(Collaborator, kw_only=True):
+class BlobUploads(BaseComponent, kw_only=True):
     """All upload sessions of the hub; `chunk_store` is for hubs that share their uploads."""
 
     database: HubDatabase

@@ -86,8 +86,8 @@ class PageRenderer:
         self._environment.filters |= {
             "size": format_size,
             "ago": format_age,
-            "moment": format_moment,
-            "count": count_text,
+            "moment": format_timestamp,
+            "count": format_count,
             "grouped": "{:,}".format,
             "digest": shorten_digest,
             "markdown": self.markdown,
@@ -124,11 +124,11 @@ class PageRenderer:
         return Markup(clean)  # noqa: S704 - sanitised by nh3 just above
 
 
-def make_repository_path(repository: HubRepository | str, tail: str = "") -> str:
+def make_repository_path(repository: HubRepository | str, suffix: str = "") -> str:
     """Return `/r/NAMESPACE/NAME` and `suffix` (like "/tags"); "/" in NAME becomes "~"."""
     path = repository if isinstance(repository, str) else repository.path
     namespace, _, name = path.partition("/")
-    return f"/r/{quote(namespace)}/{quote(name.replace('/', '~'), safe='~')}{tail}"
+    return f"/r/{quote(namespace)}/{quote(name.replace('/', '~'), safe='~')}{suffix}"
 
 
 def choose_hue(name: str) -> int:
@@ -153,7 +153,7 @@ def format_size(size: int) -> str:
     return f"{amount:.1f} TB"
 
 
-def count_text(count: int) -> str:
+def format_count(count: int) -> str:
     """Format a count like `999`, `12.3K` or `4.5M`."""
     if count < 1000:
         return str(count)
@@ -180,7 +180,7 @@ def format_age(time_ns: int | None) -> str:
     return f"{years} year{'' if years == 1 else 's'} ago"
 
 
-def format_moment(time_ns: int | None) -> str:
+def format_timestamp(time_ns: int | None) -> str:
     """Format a Unix time like "2026-01-31 14:05 UTC", or None as ""."""
     if time_ns is None:
         return ""

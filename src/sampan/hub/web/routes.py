@@ -85,7 +85,7 @@ _CSRF_EXEMPT_PATH = "/logout/company"  # posted by the OpenID provider, which si
 class _Submission(Struct):
     path: str
     body: bytes
-    answer: asyncio.Future[web.Response | None] = field(
+    response: asyncio.Future[web.Response | None] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
 
@@ -116,7 +116,7 @@ class FormDeduplicator:
             submission.path,
             submission.body,
         ):
-            replayed = await asyncio.shield(previous.answer)
+            replayed = await asyncio.shield(previous.response)
             if replayed is not None:
                 return _copy_response(replayed)
         self._last[browser_id] = submission
@@ -127,7 +127,7 @@ class FormDeduplicator:
                 cached = _copy_response(response)
             return response
         finally:
-            submission.answer.set_result(cached)
+            submission.response.set_result(cached)
             asyncio.get_running_loop().call_later(
                 REPLAY_WINDOW_S, self._forget, browser_id, submission
             )
@@ -214,7 +214,7 @@ async def _submit(web_request: WebRequest, view: View) -> web.StreamResponse:
 
 def _to_response(reply: ViewResult) -> web.StreamResponse:
     """Render a Page to a response; return any other result unchanged."""
-    return reply.visit.render_response(reply) if isinstance(reply, Page) else reply
+    return reply.web_request.render_response(reply) if isinstance(reply, Page) else reply
 
 
 def _render_error(web_request: WebRequest, error: SampanError) -> web.StreamResponse:

@@ -30,7 +30,7 @@ from sampan.hub.accounts.sessions import derive_csrf_token, is_valid_csrf_token
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import ANONYMOUS, Account, Principal
 from sampan.hub.audit.actors import identify_actor
-from sampan.hub.automation.ownership_transfer import AutomationWouldStop, HandoverChoice
+from sampan.hub.automation.ownership_transfer import AutomationWouldStop, TakeoverChoice
 from sampan.hub.exchange import HubRequest, Paging, describe_error
 from sampan.hub.path_prefix import prefix_links
 from sampan.hub.services import HubServices
@@ -67,7 +67,7 @@ class FormFields(dict[str, str]):
 class Page(Struct, frozen=True):
     """A template and its values, to be rendered after the transaction."""
 
-    visit: "WebRequest"
+    web_request: "WebRequest"
     template: str
     values: dict[str, Any]
 
@@ -156,14 +156,14 @@ class WebRequest(HubRequest):
         if not is_valid_csrf_token(self._session_id or self._visitor_id, self.form[CSRF_FIELD]):
             raise Denied("this form is out of date", hint="go back, reload the page, try again")
 
-    def read_handover_choice(self, question: str) -> HandoverChoice:
+    def read_takeover_choice(self, question: str) -> TakeoverChoice:
         """Return the form's choice for the webhooks and builds that a change would stop.
 
         Without one, AutomationWouldStop leads to a page with this question.
         """
         self.question = question
         choice = self.form["automation"]
-        return HandoverChoice(choice) if choice in set(HandoverChoice) else HandoverChoice.ASK
+        return TakeoverChoice(choice) if choice in set(TakeoverChoice) else TakeoverChoice.ASK
 
     async def run_view(self, view: View, **values: Any) -> ViewResult:
         """Run a read-only view from within another view."""
@@ -194,8 +194,8 @@ class WebRequest(HubRequest):
             "user": self.caller.account,
             "host": self.services.get_registry_host(self.request),
             "sign_up_open": self.services.sign_ups.is_open,
-            "has_mail": self.services.post.is_enabled,
-            "company": self.services.company,
+            "has_mail": self.services.mailer.is_enabled,
+            "company": self.services.sso_title,
             "wrong": describe_error(error) if error else "",
             "field_name": field,
             "given": self.form if error else FormFields(),
@@ -218,14 +218,14 @@ class WebRequest(HubRequest):
         return self.finalize(web.Response(status=303, headers={"Location": location}))
 
     def redirect_to_repository(
-        self, repository: HubRepository, tail: str, note: str = "saved"
+        self, repository: HubRepository, suffix: str, note: str = "saved"
     ) -> web.Response:
         """Redirect to the repository's page plus `suffix`, which shows the message `note`."""
-        return self.redirect(make_repository_path(repository, tail), note=note)
+        return self.redirect(make_repository_path(repository, suffix), note=note)
 
     async def open_session(self, account: Account, sso_session: str = "") -> None:
         """Record a login, create a session and set its cookie on the response."""
-        open_session = self.services.logins.open_session
+        open_session = self.services.authenticator.open_session
         self.set_session_cookie(await self.services.workers.run(open_session, account, sso_session))
 
     def set_session_cookie(self, session_id: str) -> None:

@@ -38,7 +38,7 @@ async def run_reader(
     module: str,
     *arguments: str,
     workers: Workers,
-    feed: Callable[[BinaryIO], None] | None = None,
+    write_input: Callable[[BinaryIO], None] | None = None,
 ) -> bytes:
     """Run `module`, whose main calls `serve_reader`, and return its JSON output.
 
@@ -56,7 +56,7 @@ async def run_reader(
         finally:
             os.close(read_fd)
         try:
-            feed_task = asyncio.ensure_future(workers.run(_feed, file, feed))
+            feed_task = asyncio.ensure_future(workers.run(_write_and_close, file, write_input))
             stdout, stderr = await process.communicate()
         finally:
             with suppress(ProcessLookupError):
@@ -72,11 +72,11 @@ async def run_reader(
     raise ReaderFailed(reason or f"the reader process exited with status {process.returncode}")
 
 
-def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
+def _write_and_close(file: BinaryIO, write_input: Callable[[BinaryIO], None] | None) -> None:
     """Let `write_input` write to the child's input `file`, then close it; ignore a broken pipe."""
     with suppress(BrokenPipeError), file:  # the reader needs no more input
-        if feed is not None:
-            feed(file)
+        if write_input is not None:
+            write_input(file)
 
 
 def serve_reader(work: Callable[[], object]) -> None:

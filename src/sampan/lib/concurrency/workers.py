@@ -98,8 +98,8 @@ class _ResultQueue:
 class _Call(NamedTuple):
     function: Callable[[], object]
     context: Context
-    promise: _CallFuture
-    inbox: _ResultQueue
+    future: _CallFuture
+    result_queue: _ResultQueue
 
 
 class Workers:
@@ -249,7 +249,7 @@ def _run_worker(
         threads[thread] = inf
         if is_surplus := len(threads) > limit and _count_allowed_threads(threads, limit) < 0:
             del threads[thread]
-        call.inbox.put(call.promise, result, error)
+        call.result_queue.put(call.future, result, error)
         del call, result, error
         if is_surplus:
             return

@@ -30,12 +30,12 @@ class RootLayout(Struct, frozen=True, kw_only=True):
     """
 
     mode: int  # the root's mode, if it contains nothing else
-    folders: tuple[str, ...] = ()
+    directories: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
     # Optional directories whose names other programs also use. Such a directory belongs to this
     # program only if it contains an entry that matches one of the patterns.
-    marked: Mapping[str, tuple[str, ...]] = {}
+    directory_markers: Mapping[str, tuple[str, ...]] = {}
     public: tuple[str, ...] = ()  # the program's entries whose modes are not changed
 
 
@@ -77,15 +77,15 @@ def make_root_private(root: Path, layout: RootLayout, *, owner: int = -1) -> Non
 
 def _is_program_entry(path: Path, layout: RootLayout) -> bool:
     """Return whether the layout matches the name, or the content for `directory_markers`."""
-    if path.name in layout.marked:
-        return any(any(path.glob(name)) for name in layout.marked[path.name])
-    names = (*layout.folders, *layout.files, *layout.patterns)
+    if path.name in layout.directory_markers:
+        return any(any(path.glob(name)) for name in layout.directory_markers[path.name])
+    names = (*layout.directories, *layout.files, *layout.patterns)
     return any(fnmatchcase(path.name, name) for name in names)
 
 
 def _is_unused(path: Path, layout: RootLayout) -> bool:
     """Return whether a path is an empty `directory_markers` directory of the current user."""
-    is_named = path.name in layout.marked and path.is_dir()
+    is_named = path.name in layout.directory_markers and path.is_dir()
     return is_named and path.stat().st_uid == os.geteuid() and not any(path.glob("*"))
 
 
@@ -116,7 +116,7 @@ def _make_private(path: Path, owner: int) -> bool:
 
 def _create_private_entries(root: Path, layout: RootLayout) -> None:
     """Create the layout's missing directories (mode 0700) and empty files (mode 0600)."""
-    for name in layout.folders:
+    for name in layout.directories:
         with suppress(FileExistsError):
             (root / name).mkdir(mode=0o700)
     for name in layout.files:

@@ -28,17 +28,17 @@ class TarWriter:
 
     def __init__(self, out: Writable) -> None:
         self._out = out
-        self.members = 0
+        self.member_count = 0
         self.file_bytes = 0
 
     def add(self, entry: TarEntry, data: Readable | None = None) -> None:
-        """Write one member, and count it in `members` and `file_bytes`.
+        """Write one member, and count it in `member_count` and `file_bytes`.
 
         Exactly `size_bytes` are taken from `data`; without `data`, only the header is written. If
         the file shrinks while it is read, it is padded with zeros, because the header is already
         written. For a sparse file, `data` must contain only the data runs.
         """
-        self.members += 1
+        self.member_count += 1
         self.file_bytes += entry.size_bytes if entry.kind is TarKind.REGULAR else 0
         if data is not None and entry.sparse is not None:
             runs = _encode_sparse_map(entry.sparse)
@@ -52,7 +52,7 @@ class TarWriter:
             self._copy(data, entry.size_bytes)
 
     def add_bytes(self, entry: TarEntry, data: bytes) -> None:
-        """Write a member from memory, without updating `members` or `file_bytes`.
+        """Write a member from memory, without updating `member_count` or `file_bytes`.
 
         Raises InvalidArgument if `entry.size_bytes` differs from the length of `data`.
         """

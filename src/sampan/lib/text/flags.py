@@ -43,7 +43,7 @@ class Flag:
     def __init__(
         self,
         syntax: str,
-        text: str = "",
+        help_text: str = "",
         *,
         default: object = None,
         shown_default: str = "",
@@ -55,7 +55,7 @@ class Flag:
         self.name, _, kind = long.partition(" ")
         self.short = short[1:2]
         self.kind = kind or "bool"
-        self.text = text
+        self.help_text = help_text
         self.default = default
         self.shown_default = shown_default
         self.hidden = hidden

@@ -55,7 +55,7 @@ class ChainHook(NamedTuple):
 
 class NftRule(Struct, frozen=True):
     handle: int
-    parts: NftExpressions
+    expressions: NftExpressions
     comment: str = ""
     # ("iifname" or "oifname", name) that the rule matches first; ("", "") for any other rule
     interface: tuple[str, str] = ("", "")

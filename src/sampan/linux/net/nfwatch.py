@@ -33,8 +33,8 @@ class RulesetChange(Struct, frozen=True):
     """The `tables` that others changed; in `restructured_tables`, chains or rules changed."""
 
     tables: frozenset[str] = frozenset()
-    structure: frozenset[str] = frozenset()
-    lost_notices: bool = False  # notifications were lost: anything may have changed
+    restructured_tables: frozenset[str] = frozenset()
+    overflowed: bool = False  # notifications were lost: anything may have changed
 
 
 class RulesetWatch:
@@ -78,22 +78,22 @@ class RulesetWatch:
         Sets `overflowed` if the socket's buffer overflowed; raises any other OSError.
         """
         tables: set[str] = set()
-        structure: set[str] = set()
-        lost = False
+        restructured: set[str] = set()
+        overflowed = False
         while True:
             try:
                 data = self._socket.recv(_BUFFER_BYTES)
             except BlockingIOError:
-                return RulesetChange(frozenset(tables), frozenset(structure), lost)
+                return RulesetChange(frozenset(tables), frozenset(restructured), overflowed)
             except OSError as error:
                 if error.errno != errno.ENOBUFS:
                     raise
-                lost = True
+                overflowed = True
                 continue
             for kind, table in self._parse_foreign(data):
                 tables.add(table)
                 if kind in _STRUCTURAL_CHANGES:
-                    structure.add(table)
+                    restructured.add(table)
 
     def _parse_foreign(self, data: bytes) -> Iterator[tuple[int, str]]:
         """Yield type and table of each change that another thread or program committed.

@@ -70,7 +70,7 @@ class NetlinkLink(Struct, frozen=True):
     master: int  # index of the bridge, or 0
     mac: str
     mtu: int
-    far_index: int = 0  # index of the parent link or veth peer
+    link_index: int = 0  # index of the parent link or veth peer
 
 
 class Veth(Struct, frozen=True):
@@ -308,5 +308,5 @@ def parse_link(body: bytes) -> NetlinkLink:
         master=struct.unpack("=I", values.get(_IFLA_MASTER, b"\0" * 4))[0],
         mac=values.get(_IFLA_ADDRESS, b"").hex(":"),
         mtu=struct.unpack("=I", values.get(_IFLA_MTU, b"\0" * 4))[0],
-        far_index=struct.unpack("=I", values.get(_IFLA_LINK, b"\0" * 4))[0],
+        link_index=struct.unpack("=I", values.get(_IFLA_LINK, b"\0" * 4))[0],
     )

@@ -48,14 +48,14 @@ class TcpConnection(Struct, frozen=True):
     local_port: int
     remote: IPv4Address | IPv6Address
     remote_port: int
-    repeats: int
+    retransmissions: int
     family: int
     id: bytes
-    silent_s: float = 0.0
+    send_idle_s: float = 0.0
     sent_bytes: int = 0
     received_bytes: int = 0
-    quiet_s: float = 0.0
-    is_answer_due: bool = False  # the other end was the last to send
+    idle_s: float = 0.0
+    is_response_due: bool = False  # the other end was the last to send
     is_order_unknown: bool = False  # both ends last sent in the same tick of the kernel's clock
 
     def has_exchanged_data_since(self, earlier: "TcpConnection") -> bool:
@@ -124,19 +124,19 @@ def _parse_connection(body: bytes) -> TcpConnection:
     info = dict(attributes(body, _MESSAGE_BYTES)).get(_INFO, b"").ljust(_TRAFFIC.size, b"\0")
     sent_ms, received_ms, sent_bytes, received_bytes, unsent_bytes = _TRAFFIC.unpack_from(info)
     # Both times count from the handshake, in the kernel's ticks: a quick first request equals it.
-    is_answer_due = received_ms < sent_ms or (received_bytes > 0 and sent_bytes == 0)
+    is_response_due = received_ms < sent_ms or (received_bytes > 0 and sent_bytes == 0)
     return TcpConnection(
         local_port=local_port,
         remote=getattr(remote, "ipv4_mapped", None) or remote,
         remote_port=remote_port,
-        repeats=retransmissions if timer == _RETRANSMISSION else 0,
+        retransmissions=retransmissions if timer == _RETRANSMISSION else 0,
         family=family,
         id=id_,
-        silent_s=0.0 if unsent_bytes or is_answer_due else sent_ms / 1000,
+        send_idle_s=0.0 if unsent_bytes or is_response_due else sent_ms / 1000,
         sent_bytes=sent_bytes,
         received_bytes=received_bytes,
-        quiet_s=min(sent_ms, received_ms) / 1000,
-        is_answer_due=is_answer_due and not unsent_bytes,
+        idle_s=min(sent_ms, received_ms) / 1000,
+        is_response_due=is_response_due and not unsent_bytes,
         is_order_unknown=received_ms == sent_ms,
     )
 

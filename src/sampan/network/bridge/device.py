@@ -172,6 +172,6 @@ def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:
         masquerade=network.get_flag(OPTION_MASQUERADE, default=True),
         source=network.options.get(OPTION_SOURCES[0], ""),
         source6=network.options.get(OPTION_SOURCES[1], ""),
-        sealed=network.is_isolated_copy,
+        host_isolated=network.is_isolated_copy,
         trusted=list_trusted_interfaces(network.options),
     )

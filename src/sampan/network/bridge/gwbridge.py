@@ -16,7 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from sampan.lib.ids import random_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.network.bridge import sandbox
 from sampan.network.bridge.attachments import EndpointDevices
 from sampan.network.bridge.provision import Provisioner
@@ -35,7 +35,7 @@ from sampan.network.networks import NetworkTable
 _LOWEST_GW_PRIORITY = -(1 << 31)  # any other network with egress takes precedence
 
 
-class GatewayBridge(Collaborator, kw_only=True):
+class GatewayBridge(BaseComponent, kw_only=True):
     """The gateway endpoints in docker_gwbridge. Owned by the networking thread."""
 
     table: NetworkTable

@@ -188,7 +188,7 @@ def read_endpoint(path: Path, subnet: Net, template: SandboxEndpoint) -> Sandbox
     with Netlink() as host, namespaces.enter_netns_at(path), Netlink() as inside:
         for index, entry in inside.list_addresses():
             if entry.ip in subnet and (link := inside.find_link_by_index(index)):
-                peer = host.find_link_by_index(link.far_index)
+                peer = host.find_link_by_index(link.link_index)
                 return replace(
                     template,
                     interface=link.name,

@@ -62,7 +62,7 @@ def find_ports() -> DnsPorts | None:
     ports = [
         nfchains.read_value(data)
         for rule in nfchains.list_rules(_CHAIN)
-        for name, data in rule.parts
+        for name, data in rule.expressions
         if name == "immediate" and int.from_bytes(data[1]) == _PORT_REGISTER
     ]
     if len(ports) != len(_PROTOCOLS):

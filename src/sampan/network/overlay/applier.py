@@ -84,12 +84,12 @@ class Applier:
 
     async def watch_nodes(self) -> None:
         """Probe the other nodes and route around unreachable ones, until cancelled."""
-        watch = NodeProber(
+        prober = NodeProber(
             nodes=self._overlays.list_other_nodes_by_vtep,
             run_in_sandbox=partial(self._call, self._mesh.run_in_sandbox),
             on_change=self._avoid_nodes,
         )
-        await watch.run()
+        await prober.run()
 
     async def _avoid_nodes(self, unreachable: frozenset[str]) -> None:
         """Stop routing traffic to the `unreachable` nodes (VTEPs that miss their probes).

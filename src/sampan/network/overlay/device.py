@@ -41,10 +41,10 @@ _DEFAULT_UNDERLAY_MTU = 1500
 class Underlay(Struct):
     """This node's tunnel endpoint; `vtep` is "" until the swarm provides it.
 
-    Encrypted tunnels originate in the namespace `encrypted`.
+    Encrypted tunnels originate in the namespace `encrypted_netns`.
     """
 
-    encrypted: Path
+    encrypted_netns: Path
     vtep: str = ""
     port: int = 4789
 
@@ -120,7 +120,7 @@ def _ensure_vxlan(
     undo.callback(call_logging_errors, netlink.delete_link, name, what="undo a tunnel")
     try:
         if OPTION_ENCRYPTED in network.options:
-            _create_encrypted(desired, underlay.encrypted)
+            _create_encrypted(desired, underlay.encrypted_netns)
         else:
             netlink.execute(rtneigh.create_vxlan(desired))
     except NetlinkError as error:
@@ -163,7 +163,7 @@ class VxlanEntries(Struct, frozen=True):
 
     index: int
     macs: Mapping[str, str]
-    ends: Mapping[str, str]
+    vteps: Mapping[str, str]
 
 
 def sync_peers(
@@ -195,16 +195,16 @@ def sync_peers(
     deletions = [
         *(rtneigh.delete_neighbour(index, address) for address in previous.macs.keys() - macs),
         *(
-            rtneigh.delete_fdb_entry(index, mac, previous.ends[mac])
-            for mac in previous.ends.keys() - vteps
+            rtneigh.delete_fdb_entry(index, mac, previous.vteps[mac])
+            for mac in previous.vteps.keys() - vteps
         ),
         # otherwise, if the address moves to this node, the bridge would drop its frames for five
         # minutes
-        *(rtneigh.delete_learned_mac(index, mac) for mac in previous.ends.keys() - vteps),
+        *(rtneigh.delete_learned_mac(index, mac) for mac in previous.vteps.keys() - vteps),
     ]
     # FDB entries first: a container may use a MAC as soon as it resolves
     additions = [
-        rtneigh.set_fdb_entry(index, *entry) for entry in vteps.items() - previous.ends.items()
+        rtneigh.set_fdb_entry(index, *entry) for entry in vteps.items() - previous.vteps.items()
     ]
     additions += [
         rtneigh.set_neighbour(index, *entry) for entry in macs.items() - previous.macs.items()

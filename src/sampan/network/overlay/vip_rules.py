@@ -54,7 +54,7 @@ class _Family(Struct, frozen=True):
     kind: nfsets.AddressType
     destination: tuple[int, int]
     unreachable: bytes
-    numbers: int
+    first_set_id: int
 
     def map_backends(self, services: Iterable[OverlayService]) -> dict[str, tuple[str, ...]]:
         """Return the backends by virtual address of this IP version."""
@@ -110,8 +110,8 @@ def _make_empty_table(family: _Family, vni: int, *, keep_established: bool) -> l
     )
     return [
         nfchains.add_table(family.ip, table),
-        nfsets.add_verdict_map(kind, table, _SERVED, family.numbers),
-        nfsets.add_address_set(kind, table, _REFUSED, family.numbers + 1),
+        nfsets.add_verdict_map(kind, table, _SERVED, family.first_set_id),
+        nfsets.add_address_set(kind, table, _REFUSED, family.first_set_id + 1),
         nfchains.add_chain(services_chain),
         nfchains.add_base_chain(unserved, nfchains.OUTPUT),
         nfchains.add_base_chain(output, nfchains.OUTPUT, kind="nat", priority=_NAT_PRIORITY),
@@ -166,7 +166,7 @@ def _list_family_changes(
             ]
         elif not backends and after.get(vip) != ():
             commands.append(nfsets.delete_element(kind, table, _REFUSED, pack(vip)))
-    for set_id, (vip, backends) in enumerate(after.items(), start=family.numbers + 2):
+    for set_id, (vip, backends) in enumerate(after.items(), start=family.first_set_id + 2):
         old_backends = before.get(vip)
         if backends == old_backends:
             continue

@@ -81,8 +81,8 @@ class NetworkVips(Struct, frozen=True):
 
     vni: int
     services: tuple[OverlayService, ...] = ()
-    six: bool = False  # also write IPv6 tables
-    spares_open: bool = False  # the VIPs were real addresses and may have connections
+    has_ipv6: bool = False  # also write IPv6 tables
+    keep_established: bool = False  # the VIPs were real addresses and may have connections
 
 
 class VirtualAddresses:
@@ -175,7 +175,9 @@ class VirtualAddresses:
         vips = self._networks.get(network_id)
         if vips:
             with suppress(FileNotFoundError):
-                self._sockets.commit(container_id, path, make_removal(vips.vni, with_ipv6=vips.six))
+                self._sockets.commit(
+                    container_id, path, make_removal(vips.vni, with_ipv6=vips.has_ipv6)
+                )
 
     def forget_container(self, container_id: str) -> None:
         """Close the container's socket and forget its rules, before its sandbox is removed."""
@@ -214,17 +216,17 @@ class VirtualAddresses:
         vips = self._networks[network_id]
         written = self._written.pop((container_id, network_id), None)
         start = choose_first_backend(container_id, self._generation)
-        if written is None or (written.vni, written.six) != (vips.vni, vips.six):
+        if written is None or (written.vni, written.has_ipv6) != (vips.vni, vips.has_ipv6):
             changes = make_full_table(
                 vips.vni,
                 vips.services,
                 start,
-                with_ipv6=vips.six,
-                keep_established=vips.spares_open,
+                with_ipv6=vips.has_ipv6,
+                keep_established=vips.keep_established,
             )
         else:
             changes = make_changes(
-                vips.vni, written.services, vips.services, start, with_ipv6=vips.six
+                vips.vni, written.services, vips.services, start, with_ipv6=vips.has_ipv6
             )
         self._sockets.commit(container_id, path, changes)
         if shrunk:

@@ -45,7 +45,7 @@ table {ip} {table} {{
 """
 ADMIT_CHAIN = "admit"
 EXEMPT_RULE = "iif != lo iifname != @bridges accept"  # the first rule of the DNAT chain
-GATED_SETS = {"ports": "gated", "addrports": "addrgated"}  # by the map whose keys they repeat
+ADMISSION_SETS = {"ports": "gated", "addrports": "addrgated"}  # by the map whose keys they repeat
 
 
 class AdmissionUnsupported(Unsupported):

@@ -14,7 +14,7 @@ from sampan.linux.net import nfchains
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import Chain
 from sampan.linux.net.rtmessages import attributes, pack_text
-from sampan.network.ports.admission import ADMIT_CHAIN, GATED_SETS
+from sampan.network.ports.admission import ADMISSION_SETS, ADMIT_CHAIN
 from sampan.network.ports.foreign_chains import Chains, is_default_drop
 from sampan.network.ports.forward_order import OUR_PREFIX, USER_CHAIN
 
@@ -37,13 +37,13 @@ def describe_exposure(table: str = "") -> str:
     checked. Blocks, and needs root.
     """
     chains = nfchains.list_chains()
-    ungated = [
+    bypassing = [
         chain
         for chain in chains
         if chain.name == "publish" and chain.sibling(ADMIT_CHAIN) not in chains
         if (chain.table == table if table else chain.table.startswith(OUR_PREFIX))
     ]
-    ports = sorted({port for chain in ungated for port in _list_public_ports(chain)})
+    ports = sorted({port for chain in bypassing for port in _list_public_ports(chain)})
     if not ports or not (firewall := _detect_firewall(chains)):
         return ""
     names = ", ".join(f"{number}/{proto}" for number, proto in ports[:_MAX_LISTED_PORTS])
@@ -73,7 +73,7 @@ def _detect_firewall(chains: Chains) -> str:
 
 def _list_public_ports(chain: Chain) -> Iterator[tuple[int, str]]:
     """Yield number and protocol of the ports in the chain's table that aren't on loopback."""
-    for name in GATED_SETS:
+    for name in ADMISSION_SETS:
         selector = pack_text(1, chain.table) + pack_text(2, name)
         for _, data in nf.dump(_GET_ELEMENTS, nf.FAMILIES[chain.family], selector):
             for _, element in attributes(dict(attributes(data)).get(3, b"")):

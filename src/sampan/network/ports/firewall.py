@@ -49,9 +49,11 @@ log = logging.getLogger(__name__)
 
 
 class Firewall:
-    def __init__(self, table: str, nft: NftTwin, *, ipv6: bool = True, gated: bool = False) -> None:
+    def __init__(
+        self, table: str, nft: NftTwin, *, ipv6: bool = True, firewall_mode: bool = False
+    ) -> None:
         self._table = table
-        self._gated = gated
+        self._firewall_mode = firewall_mode
         self._ipv6_enabled = ipv6
         self._nft = nft
         self._bridges: dict[str, BridgeRules] = {}
@@ -69,7 +71,7 @@ class Firewall:
 
         With `firewall_mode`, raises AdmissionUnsupported if the kernel rejects those rules.
         """
-        if self._gated:
+        if self._firewall_mode:
             self._prepare_admission()
         families = {family for family, name in list_tables() if name == self._table}
         self._has_ipv6_table = IPV6.ip in families
@@ -284,7 +286,7 @@ class Firewall:
         """
         if self._needs_rewrite and not self._keeps_old_tables:
             self._write_all()
-        if self._gated:
+        if self._firewall_mode:
             admission.loosen_loopback_rp_filter()  # `sysctl --system` may have reverted it
         self._legacy.allow_bridges(
             self._bridges, with_ipv6=self._has_ipv6_table, keep=self._keeps_old_tables
@@ -352,10 +354,10 @@ class Firewall:
         self._open_foreign_firewalls()
 
     def _render_empty_table(self, family: Family) -> str:
-        return render_table(family, self._table, gated=self._gated)
+        return render_table(family, self._table, firewall_mode=self._firewall_mode)
 
     def _render_port(self, action: str, rule: PortRule) -> str:
-        return render_port_element(self._table, action, rule, gated=self._gated)
+        return render_port_element(self._table, action, rule, firewall_mode=self._firewall_mode)
 
     def _render_table(self, family: Family) -> list[str]:
         """Return the commands that recreate one IP version's table with the desired state."""

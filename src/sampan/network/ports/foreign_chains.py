@@ -139,7 +139,7 @@ class ForeignChains:
 
     def _plan_jump_removal(self, chain: Chain, rules: Sequence[NftRule]) -> list[NftMessage]:
         """Return the messages that delete the chain's jumps to our own chain."""
-        jumps = [rule for rule in rules if _classify(rule).jumps == self._table]
+        jumps = [rule for rule in rules if _classify(rule).jump_target == self._table]
         return [nfchains.delete_rule(chain, rule.handle) for rule in jumps]
 
     def _plan_user_chains(self, chains: Chains) -> list[NftMessage]:
@@ -210,14 +210,14 @@ def _make_forward(family: str, *, drops: bool) -> list[NftMessage]:
 def _classify(rule: NftRule) -> ForwardRule:
     """Return whether the rule jumps, drops or rejects unconditionally, or only counts and logs."""
     expressions = [
-        expression for expression in rule.parts if expression[0] not in {"counter", "log"}
+        expression for expression in rule.expressions if expression[0] not in {"counter", "log"}
     ]
     if len(expressions) != 1:
-        return ForwardRule(idle=not expressions)
+        return ForwardRule(is_passive=not expressions)
     (expression,) = expressions
     if expression[0] == "reject" or nfchains.is_target(expression, "REJECT"):
-        return ForwardRule(ends=True)
+        return ForwardRule(drops_all=True)
     verdict, target = nfchains.read_verdict(expression) or (nfchains.ACCEPT, "")
     return ForwardRule(
-        jumps=target if verdict == nfchains.JUMP else "", ends=verdict == nfchains.DROP
+        jump_target=target if verdict == nfchains.JUMP else "", drops_all=verdict == nfchains.DROP
     )

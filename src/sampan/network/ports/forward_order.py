@@ -20,19 +20,19 @@ OUR_PREFIX = "sampan"  # the name prefix of every engine's tables and chains
 class ForwardRule(NamedTuple):
     """The properties of a rule that decide where our jump goes."""
 
-    jumps: str = ""  # everything goes to this chain
-    ends: bool = False  # everything is dropped or rejected
-    idle: bool = False  # counts or logs, decides nothing
+    jump_target: str = ""  # everything goes to this chain
+    drops_all: bool = False  # everything is dropped or rejected
+    is_passive: bool = False  # counts or logs, decides nothing
 
 
 def drops_by_default(rules: Sequence[ForwardRule], policy: str) -> bool:
     """Return whether the chain drops the packets that none of its rules accepts."""
-    return policy.lower() == "drop" or any(rule.ends for rule in rules)
+    return policy.lower() == "drop" or any(rule.drops_all for rule in rules)
 
 
 def find_jump(rules: Sequence[ForwardRule], chain: str = USER_CHAIN) -> int | None:
     """Return the index of the rule that jumps to the chain, or None."""
-    return next((index for index, rule in enumerate(rules) if rule.jumps == chain), None)
+    return next((index for index, rule in enumerate(rules) if rule.jump_target == chain), None)
 
 
 def find_iptables_position(rules: Sequence[ForwardRule], own_chain: str) -> int | None:
@@ -53,12 +53,12 @@ def find_native_position(rules: Sequence[ForwardRule], own_chain: str) -> int | 
     The position is before the first unconditional drop or reject, or else the end, and before the
     passive rules that precede it. Other engines' jumps may follow ours.
     """
-    end = next((index for index, rule in enumerate(rules) if rule.ends), len(rules))
-    while end and rules[end - 1].idle:
+    end = next((index for index, rule in enumerate(rules) if rule.drops_all), len(rules))
+    while end and rules[end - 1].is_passive:
         end -= 1
     own_jump = find_jump(rules[:end], own_chain)
     if own_jump is not None and all(
-        rule.jumps.startswith(OUR_PREFIX) for rule in rules[own_jump:end]
+        rule.jump_target.startswith(OUR_PREFIX) for rule in rules[own_jump:end]
     ):
         return None
     return end

@@ -132,7 +132,9 @@ class LegacyChains:
         index = find_iptables_position(rows, self._own_chain)
         if index is None:
             return
-        misplaced = [number for number, row in enumerate(rows, 1) if row.jumps == self._own_chain]
+        misplaced = [
+            number for number, row in enumerate(rows, 1) if row.jump_target == self._own_chain
+        ]
         _run(tool, "-I", _CHAIN, str(index + 1), "-j", self._own_chain)
         for _ in misplaced:  # they precede the new jump, and -D deletes the first match
             _run(tool, "-D", _CHAIN, "-j", self._own_chain)
@@ -148,9 +150,13 @@ class LegacyChains:
 def _classify(rule: Sequence[str]) -> ForwardRule:
     """Classify a rule as `iptables -S` shows it, without command and chain."""
     if not rule or rule[0] != "-j":
-        return ForwardRule(idle=not rule)
+        return ForwardRule(is_passive=not rule)
     target = rule[1]
-    return ForwardRule(jumps=target, ends=target in {"DROP", "REJECT"}, idle=target in _LOG_TARGETS)
+    return ForwardRule(
+        jump_target=target,
+        drops_all=target in {"DROP", "REJECT"},
+        is_passive=target in _LOG_TARGETS,
+    )
 
 
 def _read(path: Path) -> str:

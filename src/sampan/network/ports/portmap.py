@@ -85,7 +85,7 @@ class Reservation(Struct, frozen=True):
     proto: str
     host_ip: str
     port: int
-    holder: socket.socket | None
+    bound_socket: socket.socket | None
     relayed: bool = False
 
     @property
@@ -185,8 +185,8 @@ class PortReservations:
 
     def release(self, reservation: Reservation) -> None:
         """Close the reservation's socket, if any, and free its port on that address."""
-        if reservation.holder:
-            reservation.holder.close()
+        if reservation.bound_socket:
+            reservation.bound_socket.close()
         key = (reservation.proto, reservation.port)
         addresses = self._reserved.get(key, [])
         with suppress(ValueError):

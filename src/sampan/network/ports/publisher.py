@@ -334,9 +334,9 @@ class PortPublisher:
         listeners: list[tuple[socket.socket, int]] = []
         for reservation, container_port in publication.ports if publication else ():
             needs_relay = reservation.relayed or self._is_relayed(reservation.host_ip)
-            if reservation.proto in _RELAYED_PROTOCOLS and reservation.holder and needs_relay:
-                start_listening(reservation.holder)
-                listener = reservation.holder.dup()
+            if reservation.proto in _RELAYED_PROTOCOLS and reservation.bound_socket and needs_relay:
+                start_listening(reservation.bound_socket)
+                listener = reservation.bound_socket.dup()
                 listener.setblocking(False)
                 listeners.append((listener, container_port))
         return listeners

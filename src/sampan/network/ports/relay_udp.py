@@ -27,7 +27,7 @@ ClientAddress = tuple[str, int, int, int] | tuple[str, int]
 class Flow(Struct):
     socket: socket.socket
     address: str  # of the container
-    heard_at: float
+    last_active_at: float
 
 
 class UdpRelay:
@@ -77,7 +77,7 @@ class UdpRelay:
             pktinfo = ancillary[0][2] if ancillary else b""
             flow = self._ensure_flow((client, pktinfo))
             if flow:
-                flow.heard_at = time.monotonic()
+                flow.last_active_at = time.monotonic()
                 with suppress(OSError):  # e.g. the port is closed; UDP may drop packets
                     flow.socket.send(data)
 
@@ -126,14 +126,14 @@ class UdpRelay:
                 data = flow.socket.recv(_PACKET_BYTES)
             except OSError:  # no more packets, or ICMP port unreachable
                 return
-            flow.heard_at = time.monotonic()
+            flow.last_active_at = time.monotonic()
             with suppress(OSError):
                 self._listener.sendmsg([data], ancillary, 0, client)
 
     def _close_idle_flows(self) -> None:
         """Close the flows idle for `IDLE_TIMEOUT_S`, and schedule another sweep if any remain."""
         cutoff = time.monotonic() - IDLE_TIMEOUT_S
-        for key in [key for key, flow in self._flows.items() if flow.heard_at <= cutoff]:
+        for key in [key for key, flow in self._flows.items() if flow.last_active_at <= cutoff]:
             self._close_flow(key)
         self._sweep = (
             self._loop.call_later(IDLE_TIMEOUT_S, self._close_idle_flows) if self._flows else None

@@ -57,8 +57,8 @@ class RuleRepairer:
         running repair task picks up the change instead.
         """
         change = self._watch.drain()
-        self._own_table_changed |= change.lost_notices or self._table in change.tables
-        self._foreign_rules_changed |= bool(change.structure)
+        self._own_table_changed |= change.overflowed or self._table in change.tables
+        self._foreign_rules_changed |= bool(change.restructured_tables)
         if (self._own_table_changed or self._foreign_rules_changed) and self._repair_task is None:
             self._repair_task = asyncio.get_running_loop().create_task(self._run_repairs())
 

@@ -103,14 +103,14 @@ class Family(Struct, frozen=True):
     loopback: str
     host: str  # the host's own address on lo
     version: int
-    untranslated: str = ""
+    no_nat_rules: str = ""
 
 
 _RELAYED_IPV6_RULES = "".join(
     f"\n    ip6 {match} return" for match in ("daddr ::1", "daddr fe80::/10", "saddr fe80::/10")
 )
 IPV4 = Family("ip", "ipv4_addr", "0.0.0.0", "127.0.0.0/8", "127.0.0.1", 4)
-IPV6 = Family("ip6", "ipv6_addr", "::", "::1", "::1", 6, untranslated=_RELAYED_IPV6_RULES)
+IPV6 = Family("ip6", "ipv6_addr", "::", "::1", "::1", 6, no_nat_rules=_RELAYED_IPV6_RULES)
 ANY_ADDRESSES = frozenset({IPV4.any, IPV6.any})
 
 
@@ -123,7 +123,7 @@ class BridgeRules(Struct, frozen=True):
     subnet: str = ""
     subnet6: str = ""
     internal: bool = False  # no traffic from or to other networks
-    sealed: bool = False  # no traffic to the host either (the set `sealed`)
+    host_isolated: bool = False  # no traffic to the host either (the set `sealed`)
     icc: bool = True  # containers of the bridge may talk to each other
     masquerade: bool = True
     source: str = ""  # the SNAT address for egress; "": the outgoing interface's
@@ -158,16 +158,16 @@ class LinkRule(Struct, frozen=True):
     target_port: int
 
 
-def render_table(family: Family, table: str, *, gated: bool = False) -> str:
+def render_table(family: Family, table: str, *, firewall_mode: bool = False) -> str:
     """Return the commands that replace the table by one with all chains and empty sets."""
-    return (_TABLE_TEMPLATE + admission.RULES if gated else _TABLE_TEMPLATE).format(
+    return (_TABLE_TEMPLATE + admission.RULES if firewall_mode else _TABLE_TEMPLATE).format(
         table=table,
         ip=family.ip,
         address=family.address,
         loopback=family.loopback,
         host=family.host,
-        untranslated=family.untranslated,
-        exempt=admission.EXEMPT_RULE if gated else "",
+        untranslated=family.no_nat_rules,
+        exempt=admission.EXEMPT_RULE if firewall_mode else "",
     )
 
 
@@ -190,7 +190,7 @@ def render_bridge_elements(
     elements = [("bridges", name)]
     if bridge.internal:
         elements.append(("internal", name))
-    if bridge.sealed:
+    if bridge.host_isolated:
         elements.append(("sealed", name))
     if bridge.icc:
         elements.append(("intra", f"{name} . {name}"))
@@ -218,7 +218,9 @@ def render_direct_element(table: str, action: str, target: tuple[str, str, int])
     )
 
 
-def render_port_element(table: str, action: str, rule: PortRule, *, gated: bool = False) -> str:
+def render_port_element(
+    table: str, action: str, rule: PortRule, *, firewall_mode: bool = False
+) -> str:
     """Render the nft commands that "add" or "delete" a port in `ports` or `addrports`.
 
     A specific host address selects `addrports`. With `firewall_mode`, the matching admission set
@@ -231,8 +233,12 @@ def render_port_element(table: str, action: str, rule: PortRule, *, gated: bool 
         name = "addrports"
         key = f"{rule.host_ip} . {key}"
     value = f" : {rule.target_ip} . {rule.target_port}" if action == "add" else ""
-    gate = _render_element(family, table, action, admission.GATED_SETS[name], key) if gated else ""
-    return _render_element(family, table, action, name, key + value) + gate
+    admission_element = (
+        _render_element(family, table, action, admission.ADMISSION_SETS[name], key)
+        if firewall_mode
+        else ""
+    )
+    return _render_element(family, table, action, name, key + value) + admission_element
 
 
 def _render_element(family: Family, table: str, action: str, name: str, element: str) -> str:

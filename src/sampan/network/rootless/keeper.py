@@ -67,7 +67,7 @@ class _Port:
         self._listener.close()
 
 
-class Keeper:
+class PortKeeper:
     def __init__(self, netns: Path, host_thread: ThreadPoolExecutor) -> None:
         self._loop = asyncio.get_running_loop()
         self._host_thread = host_thread
@@ -131,7 +131,7 @@ async def _run(listener: socket.socket, netns: Path) -> None:
     host_thread.submit(os.getpid).result()  # starts the thread while still in the host's namespace
     libc.setns(open_netns(netns), libc.CLONE_NEWNET)
     listener.setblocking(False)
-    serving = asyncio.ensure_future(Keeper(netns, host_thread).serve(listener))
+    serving = asyncio.ensure_future(PortKeeper(netns, host_thread).serve(listener))
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, serving.cancel)
     with suppress(asyncio.CancelledError):
         await serving

@@ -110,7 +110,7 @@ async def _wait_for_route(exited: asyncio.Event) -> bool:
 def _explain_failure(failed: list[str]) -> str:
     """Return why there is no egress: nothing is installed, no TUN access, or else `failed`."""
     if not failed:
-        return f"neither pasta nor slirp4netns is installed; {dependencies.UPLINK.hint()}"
+        return f"neither pasta nor slirp4netns is installed; {dependencies.ROOTLESS_NETWORK.hint()}"
     if not os.access(TUN, os.R_OK | os.W_OK):
         return f"{TUN} is missing or not accessible to this user"
     return f"{' and '.join(failed)}; see keeper.log in the exec root"

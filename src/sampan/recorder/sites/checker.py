@@ -16,7 +16,7 @@ from sampan.engine.sites.checks import (
     probe_upstream,
 )
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.sites import verdicts
 from sampan.recorder.sites.replicas import find_failing_replica, list_comparable
@@ -40,26 +40,26 @@ class HandshakeBudget(Struct):
     TLS makes each cost the engine five times as much as a direct probe.
     """
 
-    left: int = MAX_HANDSHAKES
+    remaining: int = MAX_HANDSHAKES
 
     def try_consume(self) -> bool:
         """Consume one probe; return False if the budget is exhausted."""
-        self.left -= 1
-        return self.left >= 0
+        self.remaining -= 1
+        return self.remaining >= 0
 
 
-class SiteChecker(Collaborator, kw_only=True):
+class SiteChecker(BaseComponent, kw_only=True):
     """Evaluates one site at each poll.
 
     `was_healthy` means that the front page has responded successfully at least once.
-    `proxy_response` is Caddy's last response. `fails_visitors` means that the last evidence was
+    `proxy_response` is Caddy's last response. `has_visitor_errors` means that the last evidence was
     visitors' errors, so only a successful visitor request clears the failure.
     """
 
     settings: RecorderSettings
     workers: Workers
     was_healthy: bool
-    fails_visitors: bool
+    has_visitor_errors: bool
     handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)  # shared
     proxy_response: SiteProbeResult = field(default_factory=SiteProbeResult)
     connected_s: float = -math.inf  # when Caddy last accepted a connection
@@ -82,11 +82,11 @@ class SiteChecker(Collaborator, kw_only=True):
         Container states decide first. A single failing replica fails the site. `is_suspect` makes
         probes due immediately.
         """
-        self._recent.add(requests, time.monotonic(), self.settings.calm_s)
+        self._recent.add(requests, time.monotonic(), self.settings.cooldown_s)
         if verdict := verdicts.evaluate_containers(members):
             self._last_probe_s = -math.inf
             # Caddy renews the certificate even without containers, so keep reading it.
-            if time.monotonic() - self._last_proxy_probe_s > self.settings.calm_s:
+            if time.monotonic() - self._last_proxy_probe_s > self.settings.cooldown_s:
                 await self._probe_proxy(route, None)
             return verdict
         serving = verdicts.list_serving(members)
@@ -111,12 +111,16 @@ class SiteChecker(Collaborator, kw_only=True):
         if len(replicas) < 2:
             return ""
         self._last_comparison_s = time.monotonic()
-        paths = [route.check] if route.check else []
+        paths = [route.check_path] if route.check_path else []
         if is_suspect or not paths:
-            paths.append(route.front_page)
+            paths.append(route.root_path)
         for path in paths:
             if failure := await find_failing_replica(
-                replicas, path, self._probe_timeout_s, self.workers, is_check=path == route.check
+                replicas,
+                path,
+                self._probe_timeout_s,
+                self.workers,
+                is_check=path == route.check_path,
             ):
                 return failure
         return ""
@@ -136,8 +140,8 @@ class SiteChecker(Collaborator, kw_only=True):
         """
         age_s = time.monotonic() - self._last_probe_s
         # Even a busy site is probed occasionally, for its certificate and for `was_healthy`.
-        is_overdue = age_s > self.settings.calm_s or not self.proxy_response.is_connected
-        if not route.is_asked:
+        is_overdue = age_s > self.settings.cooldown_s or not self.proxy_response.is_connected
+        if not route.is_enabled:
             if is_overdue:
                 self._last_probe_s = time.monotonic()
                 await self._probe_proxy(route, None)
@@ -168,14 +172,14 @@ class SiteChecker(Collaborator, kw_only=True):
         Returns False without probing unless the site has a check path or was healthy, Caddy was
         probed recently, and the handshake budget, which this consumes, is exhausted.
         """
-        is_known = self.was_healthy or route.check
-        is_recent = time.monotonic() - self._last_proxy_probe_s < self.settings.calm_s
+        is_known = self.was_healthy or route.check_path
+        is_recent = time.monotonic() - self._last_proxy_probe_s < self.settings.cooldown_s
         if not (is_known and is_recent) or self.handshakes.try_consume():
             return False
         response = await probe_upstream(
-            container, route, route.check or route.front_page, self._probe_timeout_s
+            container, route, route.check_path or route.root_path, self._probe_timeout_s
         )
-        return response.passes_check if route.check else response.is_healthy
+        return response.passes_check if route.check_path else response.is_healthy
 
     async def _evaluate_probes(
         self, route: CheckedRoute, serving: Sequence[Container], requests: RequestTally
@@ -185,11 +189,11 @@ class SiteChecker(Collaborator, kw_only=True):
         A failing front page counts only if it was once healthy or connections are refused;
         otherwise the visitors' requests decide.
         """
-        if route.check:
-            response = await self._probe(route, serving, route.check)
+        if route.check_path:
+            response = await self._probe(route, serving, route.check_path)
             if not response.passes_check:
                 return make_failure(
-                    await self._find_refusal(route, serving) or response.describe(route.check)
+                    await self._find_refusal(route, serving) or response.describe(route.check_path)
                 )
             is_known = self.was_healthy or self._has_tried_front_page
             has_errors = any(
@@ -198,25 +202,25 @@ class SiteChecker(Collaborator, kw_only=True):
             if is_known and not has_errors:
                 return HEALTHY
         self._has_tried_front_page = True
-        response = await self._probe(route, serving, route.front_page)
+        response = await self._probe(route, serving, route.root_path)
         if response.is_healthy:
             self.was_healthy = True
             return HEALTHY
         if refusal := await self._find_refusal(route, serving):
             return make_failure(refusal)
         if self.was_healthy:
-            return make_failure(response.describe(route.front_page))
+            return make_failure(response.describe(route.root_path))
         return self._evaluate_requests(requests)  # some programs have no front page
 
     def _evaluate_requests(self, requests: RequestTally) -> SiteVerdict:
-        """Return the verdict from visitors' requests alone, and update `fails_visitors`.
+        """Return the verdict from visitors' requests alone, and update `has_visitor_errors`.
 
         Without evidence, the result is UNKNOWN if visitors last got errors, else HEALTHY.
         """
         verdict = verdicts.evaluate_requests(requests, self._recent.compute_total())
         if verdict is UNKNOWN:
-            return UNKNOWN if self.fails_visitors else HEALTHY
-        self.fails_visitors = verdict is not HEALTHY
+            return UNKNOWN if self.has_visitor_errors else HEALTHY
+        self.has_visitor_errors = verdict is not HEALTHY
         return verdict
 
     async def _probe(
@@ -227,10 +231,10 @@ class SiteChecker(Collaborator, kw_only=True):
         Inconclusive are no connection, an abort, 401, 403, and a path outside the route. Returns
         the first passing container's response, or else the last one's.
         """
-        is_routed = path.startswith(route.front_page)
+        is_routed = path.startswith(route.root_path)
         await self._probe_proxy(route, path if is_routed else None)
         # For example by the `abort` directive of a Caddy snippet.
-        is_aborted = not (self.proxy_response.status or self.proxy_response.is_late)
+        is_aborted = not (self.proxy_response.status or self.proxy_response.is_timed_out)
         if (
             is_routed
             and self.proxy_response.is_connected

@@ -22,7 +22,7 @@ def list_comparable(
             continue
         routes = list_checked_routes(container)
         replicas += [(container, route) for route in routes if route.site == site]
-    return [(container, route) for container, route in replicas if route.is_asked]
+    return [(container, route) for container, route in replicas if route.is_enabled]
 
 
 async def find_failing_replica(

@@ -142,8 +142,8 @@ class Outage(Struct):
     since_s: float
     reason: str
     balance: int = 0  # failed polls minus healthy polls
-    latest_s: float = 0.0  # time of the latest failure
-    well_since_s: float | None = None
+    last_failure_s: float = 0.0  # time of the latest failure
+    healthy_since_s: float | None = None
     is_stopped: bool = False
     is_failing: bool = False  # at the last poll
 
@@ -153,13 +153,13 @@ class Outage(Struct):
         if self.is_failing:
             self.reason = verdict.reason
             self.balance += 1
-            self.latest_s = now_s
-            self.well_since_s = None
+            self.last_failure_s = now_s
+            self.healthy_since_s = None
         elif verdict.state is not SiteState.UNKNOWN:
             self.balance -= 1
             self.is_stopped = verdict.state is SiteState.STOPPED
-            if self.well_since_s is None:
-                self.well_since_s = now_s
+            if self.healthy_since_s is None:
+                self.healthy_since_s = now_s
 
     def has_lasted(self, span_s: float, now_s: float) -> bool:
         """Return whether the site fails now, `balance` exceeds 1, and the span has passed."""
@@ -167,4 +167,4 @@ class Outage(Struct):
 
     def is_over(self, span_s: float, now_s: float) -> bool:
         """Return whether the site has been healthy or stopped for the span, without a failure."""
-        return self.well_since_s is not None and now_s - self.well_since_s >= span_s
+        return self.healthy_since_s is not None and now_s - self.healthy_since_s >= span_s

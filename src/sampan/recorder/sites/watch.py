@@ -47,11 +47,11 @@ _DOMAINS_COMMAND = "sampan domains"
 class _Site(Struct):
     route: CheckedRoute
     members: list[Container]
-    judge: SiteChecker
-    visits: RequestTally = field(default_factory=RequestTally)  # since last poll
+    checker: SiteChecker
+    requests: RequestTally = field(default_factory=RequestTally)  # since last poll
     outage: Outage | None = None
     was_stopped: bool = False  # at the end of its last outage
-    looking: asyncio.Task[None] | None = None
+    check_task: asyncio.Task[None] | None = None
 
     @property
     def subject(self) -> str:
@@ -70,8 +70,9 @@ class SiteWatch(ContainerOperation, kw_only=True):
     log: RequestLog
     _sites: dict[str, _Site] = field(default_factory=dict)  # by subject
     _handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)
-    _gone_s: dict[str, float] = field(default_factory=dict)  # since when they have no container
-    _silent_s: float | None = None  # since when Caddy is unresponsive
+    # Since when they have no container.
+    _removed_since_s: dict[str, float] = field(default_factory=dict)
+    _unresponsive_since_s: float | None = None  # since when Caddy is unresponsive
 
     async def poll(self) -> None:
         """Record new requests, and start a background check of each site that has none running.
@@ -84,17 +85,17 @@ class SiteWatch(ContainerOperation, kw_only=True):
         healthy_marks = {
             _make_healthy_mark(site.route, site.members): ""
             for site in self._sites.values()
-            if site.judge.was_healthy
+            if site.checker.was_healthy
         }
         requests = await self.workers.run(self._record, domains, healthy_marks)
-        self._handshakes.left = MAX_HANDSHAKES
+        self._handshakes.remaining = MAX_HANDSHAKES
         shared_domains = {site.route.name for site in self._sites.values() if site.route.path}
         for site in self._sites.values():
             domain = site.route.name
             if domain in requests and domain not in shared_domains:  # the log has no paths
-                site.visits.add(requests[domain])
-            if site.looking is None or site.looking.done():
-                site.looking = self.background.spawn(self._check_site(site), what=site.subject)
+                site.requests.add(requests[domain])
+            if site.check_task is None or site.check_task.done():
+                site.check_task = self.background.spawn(self._check_site(site), what=site.subject)
 
     def _refresh_sites(self) -> None:
         """Rebuild `_sites` from the containers' labels, keeping the state of known sites."""
@@ -123,7 +124,7 @@ class SiteWatch(ContainerOperation, kw_only=True):
             settings=self.settings,
             workers=self.workers,
             was_healthy=_make_healthy_mark(route, members) in self.marks,
-            fails_visitors=problem is not None,
+            has_visitor_errors=problem is not None,
             handshakes=self._handshakes,
         )
         outage = Outage(time.monotonic(), problem.to_finding().detail) if problem else None
@@ -158,9 +159,9 @@ class SiteWatch(ContainerOperation, kw_only=True):
         A failure is ignored if the containers have meanwhile begun to update or start.
         """
         start_s = time.monotonic()
-        requests = site.visits
-        site.visits = RequestTally()
-        verdict = await site.judge.poll(
+        requests = site.requests
+        site.requests = RequestTally()
+        verdict = await site.checker.poll(
             site.route, site.members, requests, is_suspect=site.outage is not None
         )
         if verdict and verdict.state is SiteState.FAILING:
@@ -173,16 +174,16 @@ class SiteWatch(ContainerOperation, kw_only=True):
     def _apply_verdict(self, site: _Site, verdict: SiteVerdict, now_s: float) -> None:
         """Open, update or close the site's outage according to the verdict.
 
-        It closes after `calm_s / 5` of health, or when its last failure is old and no problem is
-        open.
+        It closes after `cooldown_s / 5` of health, or when its last failure is old and no problem
+        is open.
         """
         if site.outage is None and verdict.state is SiteState.FAILING:
             site.outage = Outage(now_s, verdict.reason)
         if (outage := site.outage) is None:
             return
         outage.update(verdict, now_s)
-        is_stale = now_s - outage.latest_s > self.settings.failure_threshold_s
-        if outage.is_over(self.settings.calm_s / 5, now_s) or (
+        is_stale = now_s - outage.last_failure_s > self.settings.failure_threshold_s
+        if outage.is_over(self.settings.cooldown_s / 5, now_s) or (
             is_stale and site.subject not in self.problems
         ):
             site.was_stopped = outage.is_stopped
@@ -192,7 +193,7 @@ class SiteWatch(ContainerOperation, kw_only=True):
         """Return the services whose sites fail, even if no problem is open yet."""
         failing: set[str] = set()
         for site in self._sites.values():
-            if site.outage and site.outage.well_since_s is None:
+            if site.outage and site.outage.healthy_since_s is None:
                 failing.update(map(find_subject, site.members))
         return failing
 
@@ -215,7 +216,7 @@ class SiteWatch(ContainerOperation, kw_only=True):
     def find_problems(self) -> list[ProblemFinding]:
         """Return the problems of the sites, of their certificates, and of a Caddy that hangs.
 
-        Skips silenced sites. A removed site's problem persists for `calm_s / 5`.
+        Skips silenced sites. A removed site's problem persists for `cooldown_s / 5`.
         """
         self._refresh_sites()
         findings = list(self._find_unresponsive_proxy())
@@ -228,10 +229,13 @@ class SiteWatch(ContainerOperation, kw_only=True):
             for subject in self.problems
             if subject.startswith("site ") and subject not in self._sites
         ]
-        for subject in self._gone_s.keys() - removed:
-            del self._gone_s[subject]
+        for subject in self._removed_since_s.keys() - removed:
+            del self._removed_since_s[subject]
         for subject in removed:  # the gap while a container is recreated is not a removal
-            if now_s - self._gone_s.setdefault(subject, now_s) < self.settings.calm_s / 5:
+            if (
+                now_s - self._removed_since_s.setdefault(subject, now_s)
+                < self.settings.cooldown_s / 5
+            ):
                 findings.append(self.problems[subject].to_finding())
         return findings
 
@@ -252,7 +256,10 @@ class SiteWatch(ContainerOperation, kw_only=True):
         """Return whether an open proxy, domain or container problem causes the site's outage."""
         if self.problems.keys() & {_CADDY_SUBJECT, _PROXY_SUBJECT}:
             return True
-        if f"domain {site.route.name}" in self.problems and site.judge.proxy_response.status == 503:
+        if (
+            f"domain {site.route.name}" in self.problems
+            and site.checker.proxy_response.status == 503
+        ):
             return True
         for member in site.members:
             problem = self.problems.get(find_subject(member))
@@ -270,10 +277,10 @@ class SiteWatch(ContainerOperation, kw_only=True):
         """
         subject = _make_certificate_subject(site)
         problem = self.problems.get(subject)
-        if not site.judge.proxy_response.certificate:
+        if not site.checker.proxy_response.certificate:
             yield from [problem.to_finding()] if problem else []
         elif problem or f"certificate {site.route.name}" not in self.problems:
-            not_before, not_after = _read_validity(site.judge.proxy_response.certificate)
+            not_before, not_after = _read_validity(site.checker.proxy_response.certificate)
             now = datetime.now(UTC)
             if is_expiring(not_before, not_after, now):
                 summary = "had expired" if not_after < now else "was about to expire"
@@ -287,20 +294,23 @@ class SiteWatch(ContainerOperation, kw_only=True):
         domains watch reports a stopped Caddy.
         """
         now_s = time.monotonic()
-        checkers = [site.judge for site in self._sites.values() if list_serving(site.members)]
+        checkers = [site.checker for site in self._sites.values() if list_serving(site.members)]
         connected_s = max((checker.connected_s for checker in checkers), default=now_s)
         has_timed_out = any(
-            checker.proxy_response.is_late and not checker.proxy_response.is_connected
+            checker.proxy_response.is_timed_out and not checker.proxy_response.is_connected
             for checker in checkers
         )
-        if self._silent_s is None:
-            self._silent_s = now_s if has_timed_out or _PROXY_SUBJECT in self.problems else None
-        elif connected_s > self._silent_s:
-            self._silent_s = None
-        if self._silent_s is None:
+        if self._unresponsive_since_s is None:
+            self._unresponsive_since_s = (
+                now_s if has_timed_out or _PROXY_SUBJECT in self.problems else None
+            )
+        elif connected_s > self._unresponsive_since_s:
+            self._unresponsive_since_s = None
+        if self._unresponsive_since_s is None:
             return
         if _PROXY_SUBJECT in self.problems or (
-            has_timed_out and now_s - self._silent_s >= self.settings.failure_threshold_s
+            has_timed_out
+            and now_s - self._unresponsive_since_s >= self.settings.failure_threshold_s
         ):
             detail = "Caddy is running, but accepts no connections on port 443"
             yield ProblemFinding(_PROXY_SUBJECT, "stopped answering", detail, _DOMAINS_COMMAND)

@@ -7,7 +7,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.findings import ProblemFinding, ProblemWatch
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.wire.recorder.records import Advice
 from sampan.wire.swarm_views import SwarmInfo
 
@@ -24,7 +24,7 @@ _NO_LEADER = ProblemFinding(
 )
 
 
-class PersistentFailure(Collaborator):
+class PersistentFailure(BaseComponent):
     """Reports a failure once it persists, and keeps its problem open while a daemon starts."""
 
     find_current: Callable[[], ProblemFinding | None]

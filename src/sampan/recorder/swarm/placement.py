@@ -13,7 +13,7 @@ from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import get_placement
 from sampan.swarm.orchestrator.tasks import is_available, is_desired, is_on_node
 from sampan.swarm.scheduler import constraints
-from sampan.swarm.scheduler.resources import Amounts
+from sampan.swarm.scheduler.resources import ResourceCounts
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.tables import Tables
 from sampan.wire.recorder.formatting import format_bytes
@@ -59,7 +59,7 @@ def explain_pending(tasks: Sequence[Task], tables: Tables) -> UnmetRequirement |
 def _explain_constraint(rule: str, service: str) -> UnmetRequirement:
     """Advise adding the node label that the rule requires, or else removing the constraint."""
     [constraint] = constraints.parse([rule])
-    if constraint.equal and constraint.key.casefold().startswith(constraints.NODE_LABELS):
+    if constraint.is_equality and constraint.key.casefold().startswith(constraints.NODE_LABELS):
         label = f"{constraint.key[len(constraints.NODE_LABELS) :]}={constraint.value}"
         fix = Advice("Label a node", make_command("node update --label-add", label, "NODE"))
         return UnmetRequirement(f"no node has the label {label}", fix)
@@ -80,15 +80,15 @@ def _explain_unavailable(nodes: Sequence[Node], rules: Sequence[str]) -> UnmetRe
     return UnmetRequirement(cause, Advice("The nodes", "sampan node ls"))
 
 
-def _measure_free(node: Node, tables: Tables) -> Amounts:
+def _measure_free(node: Node, tables: Tables) -> ResourceCounts:
     """Return the node's resources minus the reservations of its tasks."""
-    free = Amounts.from_spec(node.description.resources)
+    free = ResourceCounts.from_spec(node.description.resources)
     for task in filter(is_on_node, tables.list_node_tasks(node.id)):
-        free.subtract(Amounts.from_task(task))
+        free.subtract(ResourceCounts.from_task(task))
     return free
 
 
-def _explain_resources(task: Task, free: Sequence[Amounts]) -> UnmetRequirement | None:
+def _explain_resources(task: Task, free: Sequence[ResourceCounts]) -> UnmetRequirement | None:
     """Name the first of memory, CPUs and generic resources that no node has enough of, or None."""
 
     def explain(reserved: str, max_free: str, flag: str, value: str) -> UnmetRequirement:
@@ -98,7 +98,7 @@ def _explain_resources(task: Task, free: Sequence[Amounts]) -> UnmetRequirement 
         command = make_command("service update", flag, value, task.service_name)
         return UnmetRequirement(cause, Advice("Add a node, or reserve less", command))
 
-    reservation = Amounts.from_task(task)
+    reservation = ResourceCounts.from_task(task)
     memory_bytes = max(0, *(amounts.memory_bytes for amounts in free))
     if reservation.memory_bytes > memory_bytes:
         reserved = f"{format_bytes(reservation.memory_bytes)} of memory"
@@ -109,8 +109,8 @@ def _explain_resources(task: Task, free: Sequence[Amounts]) -> UnmetRequirement 
             f"{reservation.nano_cpus / NANOS:g} CPU{'' if reservation.nano_cpus == NANOS else 's'}"
         )
         return explain(reserved, f"{nano_cpus / NANOS:g}", "--reserve-cpu", "CPUS")
-    for kind, count in reservation.kinds.items():
-        max_free = max(0, *(amounts.kinds.get(kind, 0) for amounts in free))
+    for kind, count in reservation.generic_counts.items():
+        max_free = max(0, *(amounts.generic_counts.get(kind, 0) for amounts in free))
         if count > max_free:
             return explain(f"{kind}={count}", str(max_free), "--generic-resource-rm", kind)
     return None

@@ -70,7 +70,7 @@ class SwarmWatch:
         }
 
     def take_entries(self, problems: Mapping[str, Problem]) -> list[FactEntry]:
-        """Return new failures, each only once, and the outages that have lasted `calm_s / 4`.
+        """Return new failures, each only once, and the outages that have lasted `cooldown_s / 4`.
 
         Outages of subjects with an open problem are skipped.
         """
@@ -82,7 +82,7 @@ class SwarmWatch:
                 entries.append(FactEntry(health.failure, is_down=problem is None))
             elif health.outage and problem is None:
                 lasted_s = time.monotonic() - self._outage_since_s[subject]
-                if lasted_s >= self._settings.calm_s / 4:
+                if lasted_s >= self._settings.cooldown_s / 4:
                     entries.append(FactEntry(health.outage))
         self._seen_failures = {
             subject: health.failure.Time
@@ -94,13 +94,13 @@ class SwarmWatch:
     def _is_new(self, failure: RecordedFact, problem: Problem | None, *, is_job: bool) -> bool:
         """Return whether an unseen failure should be applied.
 
-        Without an open problem it must be a job's, or younger than `calm_s`. Otherwise it must be
-        newer than that problem, and of another container.
+        Without an open problem it must be a job's, or younger than `cooldown_s`. Otherwise it must
+        be newer than that problem, and of another container.
         """
         if self._seen_failures.get(failure.Subject) == failure.Time:
             return False
         if problem is None:
-            return is_job or time.time() - failure.Time < self._settings.calm_s
+            return is_job or time.time() - failure.Time < self._settings.cooldown_s
         # If the task ran on this node, its exit is already recorded, with its log lines.
         is_recorded = failure.ContainerId and failure.ContainerId == problem.fault.ContainerId
         return not is_recorded and failure.Time > problem.fault.Time

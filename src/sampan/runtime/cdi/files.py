@@ -101,7 +101,7 @@ class CdiCatalog(msgspec.Struct, frozen=True):
     """Devices by qualified name (`vendor.com/class=name`), and the errors in CDI files."""
 
     devices: dict[str, tuple[CdiFile, CdiDevice]]
-    faults: list[str]
+    errors: list[str]
 
 
 def read_catalog(directories: Iterable[str]) -> CdiCatalog:

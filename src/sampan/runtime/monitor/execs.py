@@ -86,7 +86,7 @@ class Exec:
             raise
         self.stdio.on_change = self._on_output_changed
         self.stdio.resize(*size)
-        self._outlet = self.stdio.attach(
+        self._client = self.stdio.attach(
             sock, streams=parse_streams(request), stdin=bool(request.get("stdin"))
         )
         root = ["--root", str(request["root"])] if request.get("root") else []
@@ -110,7 +110,7 @@ class Exec:
             send_line(self._sock, {"ok": {"pid": self.pid}})
         else:
             send_line(self._sock, {"error": error})
-        self._outlet.start()
+        self._client.start()
 
     def _on_exit(self, code: int) -> None:
         """Finish the streams, after a grace period if still open, and notify the monitor."""

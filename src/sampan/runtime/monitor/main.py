@@ -60,7 +60,7 @@ class ContainerMonitor:
         assert isinstance(argv, list)
         runtime_argv = [str(part) for part in argv]
         self.runtime = Runtime(runtime_argv, self.children, runtime_fd)
-        self._quick = CrunFastPath(runtime_argv, str(task["cgroup"]))
+        self._fast_path = CrunFastPath(runtime_argv, str(task["cgroup"]))
         self.stdio = Stdio(
             self.loop,
             terminal=bool(task["terminal"]),
@@ -125,11 +125,11 @@ class ContainerMonitor:
             case "control":
                 self._add_control(sock)
             case "attach":
-                outlet = self.stdio.attach(
+                client = self.stdio.attach(
                     sock, streams=parse_streams(request), stdin=bool(request.get("stdin"))
                 )
                 send_line(sock, {"ok": {}})
-                outlet.start()
+                client.start()
             case "exec":
                 self._start_exec(sock, request)
             case "answer" if self._state in {"launching", "running"}:
@@ -264,7 +264,7 @@ class ContainerMonitor:
                 return
             self._pid = launcher.pid
             timestamps_ns.append(time.monotonic_ns())
-            if self._quick.start(self.id):
+            if self._fast_path.start(self.id):
                 on_started(0, "")
             else:
                 self.runtime.capture(["start", self.id], on_started)
@@ -354,7 +354,7 @@ class ContainerMonitor:
         self._exit_record["exited_ns"] = time.time_ns()
         self._broadcast({"event": "exit", **self._exit_record})
         self.loop.guard(exitfile.write, ".", self._exit_record)  # may fail on a full disk
-        if self._quick.delete(self.id):
+        if self._fast_path.delete(self.id):
             self._on_deleted(0, "")
         else:
             self.runtime.capture(["delete", "--force", self.id], self._on_deleted)

@@ -33,7 +33,7 @@ _LOAD_TIMEOUT_S = 30
 log = logging.getLogger(__name__)
 
 
-class NoAppArmor(InvalidArgument):
+class AppArmorNotEnabled(InvalidArgument):
     def __init__(self, profile: str) -> None:
         super().__init__(
             f'AppArmor is not enabled on this host: profile "{profile}" can\'t be applied'
@@ -65,7 +65,7 @@ def check_profile(requested: str | None, *, supported: bool) -> Sequence[str]:
     if supported or requested in {None, "", UNCONFINED}:
         return ()
     if requested != DEFAULT_PROFILE:
-        raise NoAppArmor(str(requested))
+        raise AppArmorNotEnabled(str(requested))
     return (f"AppArmor is not enabled on this host: {DEFAULT_PROFILE} has no effect",)
 
 

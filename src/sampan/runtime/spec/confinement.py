@@ -43,7 +43,7 @@ def confine_to_user_namespace(
         del linux["cgroupsPath"]
     new_namespaces = {namespace["type"] for namespace in linux["namespaces"]}
     for fstype, (kind, name) in _NAMESPACED_FILESYSTEMS.items():
-        if kind not in new_namespaces and name in privileges.foreign:
+        if kind not in new_namespaces and name in privileges.foreign_namespaces:
             spec["mounts"] = _use_host_mount(spec["mounts"], fstype)
     # Runtimes can't create device nodes either: they bind-mount the host's, but look for it under
     # the container path. So bind renamed devices explicitly.

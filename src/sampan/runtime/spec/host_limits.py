@@ -80,7 +80,7 @@ class HostLimits(Struct, frozen=True, kw_only=True):
     kernel: tuple[int, int] = (5, 10)
     oom_score_adj: int = 0
     hard_limits: Mapping[str, int] = field(default_factory=dict)  # by RLIMIT_X; -1 is unlimited
-    most_open_files: int = 1 << 20  # fs.nr_open, the ceiling for every process
+    max_open_files: int = 1 << 20  # fs.nr_open, the ceiling for every process
     apparmor: bool = False  # enabled in the kernel, and usable
     thermal_paths: tuple[str, ...] = ()  # masked like Docker's list, where they exist
     privileges: Privileges = FULL_PRIVILEGES
@@ -107,7 +107,7 @@ class HostLimits(Struct, frozen=True, kw_only=True):
             kernel=(int(major), int(minor)),
             oom_score_adj=int(Path("/proc/self/oom_score_adj").read_text()),
             hard_limits=_read_hard_limits(),
-            most_open_files=int(Path("/proc/sys/fs/nr_open").read_text()),
+            max_open_files=int(Path("/proc/sys/fs/nr_open").read_text()),
             apparmor=apparmor.is_enabled() and not privileges.is_rootless,
             thermal_paths=tuple(
                 sorted(map(str, Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle")))

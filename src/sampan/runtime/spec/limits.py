@@ -245,7 +245,7 @@ def _normalize_capabilities(names: Iterable[str], field: str) -> set[str]:
 def list_default_ulimits(defaults: Mapping[str, Any], host_limits: HostLimits) -> Iterator[Ulimit]:
     """Yield the ulimits of every container, with open files capped at fs.nr_open."""
     for limit in defaults["ulimits"]:
-        maximum = host_limits.most_open_files if limit["Name"] == "nofile" else limit["Hard"]
+        maximum = host_limits.max_open_files if limit["Name"] == "nofile" else limit["Hard"]
         soft = min(limit["Soft"], maximum)
         hard = min(limit["Hard"], maximum)
         yield Ulimit(Name=limit["Name"], Soft=soft, Hard=hard)

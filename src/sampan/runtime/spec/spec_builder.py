@@ -62,7 +62,7 @@ class SpecInput(Struct, frozen=True, kw_only=True):
     args: tuple[str, ...]
     env: tuple[str, ...]
     rootfs: str
-    facts: HostLimits
+    host_limits: HostLimits
     cgroup_path: str
     cwd: str = "/"
     uid: int = 0
@@ -116,8 +116,8 @@ def build_spec(inputs: SpecInput) -> dict[str, Any]:
         annotations |= {**_SCOPE_ANNOTATIONS, **build_scope_annotations(spec["linux"]["resources"])}
     if annotations:
         spec["annotations"] = annotations
-    if inputs.facts.privileges.ids:
-        confine_to_user_namespace(spec, inputs.facts.privileges, inputs.devices)
+    if inputs.host_limits.privileges.ids:
+        confine_to_user_namespace(spec, inputs.host_limits.privileges, inputs.devices)
     return spec
 
 
@@ -140,15 +140,15 @@ def build_process(inputs: SpecInput) -> dict[str, Any]:
         "args": args,
         "env": list(inputs.env),
         "cwd": inputs.cwd or "/",
-        "capabilities": build_capability_sets(list_capabilities(inputs.host, inputs.facts)),
+        "capabilities": build_capability_sets(list_capabilities(inputs.host, inputs.host_limits)),
         "noNewPrivileges": security_options.is_enabled(
             inputs.host.SecurityOpt, "no-new-privileges"
         ),
-        "oomScoreAdj": limits.choose_oom_score_adj(inputs.host, inputs.facts),
+        "oomScoreAdj": limits.choose_oom_score_adj(inputs.host, inputs.host_limits),
     }
     if inputs.apparmor:
         process["apparmorProfile"] = inputs.apparmor
-    process["rlimits"] = limits.build_rlimits(_merge_ulimits(inputs), inputs.facts)
+    process["rlimits"] = limits.build_rlimits(_merge_ulimits(inputs), inputs.host_limits)
     if inputs.terminal and all(inputs.console_size):
         rows, columns = inputs.console_size
         process["consoleSize"] = {"height": rows, "width": columns}
@@ -161,7 +161,7 @@ def _merge_ulimits(inputs: SpecInput) -> Iterable[Ulimit]:
     Open files are always limited: under the daemon's high limit, programs that close every possible
     descriptor take minutes.
     """
-    built_in = limits.list_default_ulimits(load_defaults(), inputs.facts)
+    built_in = limits.list_default_ulimits(load_defaults(), inputs.host_limits)
     ulimits = (*built_in, *inputs.default_ulimits, *(inputs.host.Ulimits or ()))
     return {limit.Name: limit for limit in ulimits}.values()
 
@@ -244,7 +244,7 @@ def _build_linux(inputs: SpecInput) -> dict[str, Any]:
     any.
     """
     host = inputs.host
-    masked = [*load_defaults()["masked_paths"], *inputs.facts.thermal_paths]
+    masked = [*load_defaults()["masked_paths"], *inputs.host_limits.thermal_paths]
     linux: dict[str, Any] = {
         "cgroupsPath": scopes.format_cgroups_path(inputs.cgroup_path),
         "namespaces": _build_namespaces(inputs.namespaces),
@@ -284,11 +284,11 @@ def _build_namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
 
 def _build_resources(inputs: SpecInput) -> dict[str, Any]:
     """Return `linux.resources` with the device rules and the supported per-device I/O limits."""
-    resources = limits.build_resources(inputs.host, inputs.facts)
+    resources = limits.build_resources(inputs.host, inputs.host_limits)
     devices = {
         name: limits
         for name, limits in inputs.block_io.items()
-        if BLOCK_IO_FIELDS[name] not in inputs.facts.unsupported
+        if BLOCK_IO_FIELDS[name] not in inputs.host_limits.unsupported
     }
     if devices:
         resources["blockIO"] = {**resources.get("blockIO", {}), **devices}
@@ -360,7 +360,9 @@ def _build_sysctls(inputs: SpecInput) -> dict[str, str]:
     private UTS namespace.
     """
     # in a user namespace the engine writes the defaults itself: see NetworkSettings.sysctls
-    has_defaults = inputs.namespaces.network != HOST_NAMESPACE and not inputs.facts.privileges.ids
+    has_defaults = (
+        inputs.namespaces.network != HOST_NAMESPACE and not inputs.host_limits.privileges.ids
+    )
     sysctls = build_default_sysctls(inputs.ids) if has_defaults else {}
     if inputs.domainname and inputs.namespaces.uts == PRIVATE_NAMESPACE:
         sysctls["kernel.domainname"] = inputs.domainname

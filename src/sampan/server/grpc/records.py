@@ -10,7 +10,7 @@ from pathlib import Path
 from sampan.engine.builds.buildkit.history import BuildHistory
 from sampan.errors import NotFound
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci.digest import Digest, parse_digest
 from sampan.rpc.connection import Handler
 from sampan.rpc.methods import make_unary_handler, read_request
@@ -33,7 +33,7 @@ _CONTROL_PREFIX = "/moby.buildkit.v1.Control/"
 _CHUNK_BYTES = 1 << 20
 
 
-class RecordServices(Collaborator, kw_only=True):
+class RecordServices(BaseComponent, kw_only=True):
     history: BuildHistory
     content: ContentStore
     workers: Workers

@@ -13,7 +13,7 @@ from sampan.engine.builds.buildkit.worker import WorkerDescription, make_version
 from sampan.engine.builds.cache_request import parse_buildkit_filters
 from sampan.engine.builds.cache_usage import BuildCacheUsage, CacheRecord, matches_filters
 from sampan.engine.builds.prune_options import CachePruneOptions
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.rpc.connection import Handler
 from sampan.rpc.methods import make_unary_handler, read_request
 from sampan.rpc.streams import GrpcStream
@@ -37,7 +37,7 @@ from sampan.wire.buildkit.protobuf import Message, encode
 _CONTROL_PREFIX = "/moby.buildkit.v1.Control/"
 
 
-class BuildServices(Collaborator, kw_only=True):
+class BuildServices(BaseComponent, kw_only=True):
     solves: Solves
     bridge: Bridge
     cache: BuildCacheUsage

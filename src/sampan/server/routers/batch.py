@@ -15,7 +15,7 @@ from typing import Any
 from aiohttp import web
 
 from sampan.engine.containers.run.batch import BatchEvent, BatchStarter, RequestedContainer
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
@@ -25,13 +25,13 @@ from sampan.wire import codec
 from sampan.wire.batch import BringUpRequest, WantedContainer
 
 
-class BatchRouter(Collaborator, kw_only=True):
+class BatchRouter(BaseComponent, kw_only=True):
     starter: BatchStarter
 
     def routes(self) -> list[EngineRoute]:
-        return [EngineRoute("POST", "/sampan/containers", self.bring_up)]
+        return [EngineRoute("POST", "/sampan/containers", self.create_and_start)]
 
-    async def bring_up(self, call: EngineCall) -> web.StreamResponse:
+    async def create_and_start(self, call: EngineCall) -> web.StreamResponse:
         """Create and start the request's containers, and stream a report of each step."""
         request = await call.body(BringUpRequest)
         requested = [_parse_container(call, container) for container in request.Containers]

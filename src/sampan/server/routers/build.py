@@ -7,14 +7,14 @@ from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.cache_request import parse_prune_query
 from sampan.engine.builds.cache_usage import BuildCacheUsage
 from sampan.engine.builds.request import parse_build_query
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 from sampan.wire.versions import ApiVersion
 
 
-class BuildRouter(Collaborator, kw_only=True):
+class BuildRouter(BaseComponent, kw_only=True):
     builds: Builds
     buildkit: LegacyBuilds
     cache: BuildCacheUsage

@@ -41,7 +41,7 @@ _SHARED_KEY_HEADER = "X-Docker-Expose-Session-Sharedkey"
 _SESSION_METHOD_HEADER = "X-Docker-Expose-Session-Grpc-Method"
 
 
-class NoUpgrade(InvalidArgument):
+class UpgradeRequired(InvalidArgument):
     def __init__(self, protocol: str) -> None:
         super().__init__(
             f"protocol {protocol} not supported" if protocol else "no upgrade proto in request"
@@ -79,7 +79,7 @@ class BuildKitRouter:
     async def serve_grpc(self, call: EngineCall) -> web.StreamResponse:
         """Hijack the connection and serve BuildKit's gRPC services until it closes.
 
-        Raises NoUpgrade unless the request asks for h2c.
+        Raises UpgradeRequired unless the request asks for h2c.
         """
         _check_upgrade(call)
         connection = GrpcConnection(
@@ -96,8 +96,8 @@ class BuildKitRouter:
     async def serve_session(self, call: EngineCall) -> web.StreamResponse:
         """Upgrade the connection to gRPC, so that builds can call the client's services.
 
-        Runs until the connection closes. Raises NoUpgrade, and rejects an unavailable session ID
-        before the upgrade.
+        Runs until the connection closes. Raises UpgradeRequired, and rejects an unavailable session
+        ID before the upgrade.
         """
         _check_upgrade(call)
         session_id = call.request.headers.get(_SESSION_ID_HEADER, "")
@@ -154,10 +154,10 @@ def _convert_failure(error: Exception, path: str) -> SampanError:
 
 
 def _check_upgrade(call: EngineCall) -> None:
-    """Raise NoUpgrade unless the request asks for an upgrade to h2c."""
+    """Raise UpgradeRequired unless the request asks for an upgrade to h2c."""
     protocol = call.request.headers.get("Upgrade", "")
     if protocol.lower() != "h2c":
-        raise NoUpgrade(protocol)
+        raise UpgradeRequired(protocol)
 
 
 async def _watch_health(client: ClientServices, connection: GrpcConnection) -> None:

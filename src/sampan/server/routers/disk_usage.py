@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from sampan.engine.disk_usage import DiskUsages
+from sampan.engine.disk_usage import DiskUsageMeter
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
@@ -16,7 +16,7 @@ USAGE_KINDS = frozenset({"container", "image", "volume", "build-cache"})
 
 
 class DiskUsageRouter:
-    def __init__(self, *, usage: DiskUsages) -> None:
+    def __init__(self, *, usage: DiskUsageMeter) -> None:
         self._usage = usage
 
     def routes(self) -> list[EngineRoute]:

@@ -10,7 +10,7 @@ from sampan.engine.images.remote.search import ImageSearch
 from sampan.engine.images.remove import ImageRemover
 from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 from sampan.wire import newer_versions
@@ -27,7 +27,7 @@ INSPECT_MANIFESTS_SINCE = ApiVersion(1, 48)
 CONTAINER_COUNT_SINCE = ApiVersion(1, 51)  # the list's `Containers` field
 
 
-class ImagesRouter(Collaborator, kw_only=True):
+class ImagesRouter(BaseComponent, kw_only=True):
     listing: ImageListing
     inspector: ImageInspector
     tagger: Tagger

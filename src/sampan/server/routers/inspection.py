@@ -11,7 +11,7 @@ from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.routes import EngineRoute
@@ -47,7 +47,7 @@ class RowCache:
         return row, codec.encode_raw(self._adapt(summarise_row(row)))
 
 
-class InspectionRouter(Collaborator, kw_only=True):
+class InspectionRouter(BaseComponent, kw_only=True):
     lister: Lister
     inspector: Inspector
     processes: Top
@@ -103,18 +103,18 @@ class InspectionRouter(Collaborator, kw_only=True):
             call.params["id"], follow=follow, one_shot=call.flag("one-shot")
         )
         encoded = _encode_stats(
-            samples, is_recent=call.response_version >= newer_versions.LEGACY_FIELDS_REMOVED_IN
+            samples, is_new_format=call.response_version >= newer_versions.LEGACY_FIELDS_REMOVED_IN
         )
         return await streams.send_bytes(call, encoded, JSON, eager_headers=True)
 
 
 async def _encode_stats(
-    samples: AsyncIterator[ContainerStats], *, is_recent: bool
+    samples: AsyncIterator[ContainerStats], *, is_new_format: bool
 ) -> AsyncIterator[bytes]:
-    """Yield each sample as a JSON line, in the format of API 1.52 if `is_recent`."""
+    """Yield each sample as a JSON line, in the format of API 1.52 if `is_new_format`."""
     async for sample in samples:
         yield codec.encode(
-            newer_versions.adapt_stats(codec.to_plain(sample)) if is_recent else sample
+            newer_versions.adapt_stats(codec.to_plain(sample)) if is_new_format else sample
         )
 
 

@@ -12,7 +12,7 @@ from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.wait import Waiter, WaitHandle
 from sampan.engine.containers.update_aware import UpdateAwareOperations
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
@@ -34,7 +34,7 @@ STOP_SIGNAL_SINCE = ApiVersion(1, 42)
 _MAX_START_BODY_BYTES = 7  # a start body this short (`null`, `{}`, a newline) has no settings
 
 
-class LifecycleRouter(Collaborator, kw_only=True):
+class LifecycleRouter(BaseComponent, kw_only=True):
     creator: Creator
     actions: UpdateAwareOperations
     remover: Remover

@@ -20,7 +20,7 @@ from aiohttp import web
 
 from sampan.engine.containers.io.attach import AttachOptions
 from sampan.engine.containers.run.foreground import AttachedRun, ForegroundRunner
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import describe_failure
@@ -34,7 +34,7 @@ from sampan.wire.stdcopy import HEADER, Stream, encode_frame
 STATUS_STREAM = 4  # a stream that Docker doesn't have
 
 
-class RunRouter(Collaborator, kw_only=True):
+class RunRouter(BaseComponent, kw_only=True):
     runs: ForegroundRunner
 
     def routes(self) -> list[EngineRoute]:

@@ -9,7 +9,7 @@ from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.remote.push import Pusher
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.errors import InvalidArgument
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.oci.platform import Platform
 from sampan.server import streams
 from sampan.server.call import EngineCall
@@ -27,7 +27,7 @@ class _ImportOptions(TypedDict):
     platform: Platform | None
 
 
-class TransfersRouter(Collaborator, kw_only=True):
+class TransfersRouter(BaseComponent, kw_only=True):
     puller: Puller
     importer: Importer
     pusher: Pusher

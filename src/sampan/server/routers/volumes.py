@@ -20,13 +20,13 @@ ANONYMOUS_ONLY_SINCE = ApiVersion(1, 42)
 CLUSTER_VOLUMES_SINCE = ApiVersion(1, 42)
 
 
-class VolumeSending(Protocol):
+class VolumeSender(Protocol):
     async def send(self, name: str, node: str) -> str:
         """Copy a volume to another node of the swarm; return that node's name."""
         ...
 
 
-def make_volume_routes(volumes: Volumes, sender: VolumeSending) -> list[EngineRoute]:
+def make_volume_routes(volumes: Volumes, sender: VolumeSender) -> list[EngineRoute]:
     async def create(call: EngineCall, request: VolumeCreate) -> object:
         """Create a volume. Raises Unsupported for a cluster volume, from API 1.42."""
         if request.ClusterVolumeSpec is not None and call.version >= CLUSTER_VOLUMES_SINCE:

@@ -16,7 +16,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest, sha256_of
 from sampan.oci.platform import Platform, is_compatible
 from sampan.oci.reference import Reference
-from sampan.store.content import WrongBlobDigest
+from sampan.store.content import BlobDigestMismatch
 from sampan.store.images import Image
 from sampan.store.layout import documents, load_index
 from sampan.store.layout.documents import InvalidArchive, SavedImage
@@ -37,7 +37,7 @@ from sampan.store.trees.decompress import open_decompressed
 _EMPTY_DIGEST = sha256_of(b"")
 
 
-class LengthMismatch(InvalidArgument):
+class LayerCountMismatch(InvalidArgument):
     def __init__(self, *, layers: int, diff_ids: int) -> None:
         super().__init__(
             f"invalid manifest, layers length mismatch: expected {layers}, got {diff_ids}"
@@ -158,7 +158,7 @@ class ImageLoader(StoreUser, kw_only=True):
             self.content.put(data, digest)
         names = published.names
         previous_ids = {name: existing.id for name in names if (existing := self.images.find(name))}
-        image = self.images.publish(published.top.digest, platform_images, tags=names)
+        image = self.images.publish(published.root.digest, platform_images, tags=names)
         replaced = [
             (name, old) for name, old in previous_ids.items() if old not in platform_images.values()
         ]
@@ -178,14 +178,14 @@ class ImageLoader(StoreUser, kw_only=True):
     def _add_image(self, saved: SavedImage, members: ArchiveMembers) -> Image:
         """Verify an image's config and platform, unpack its layers, and commit it untagged.
 
-        Raises WrongBlobDigest, UnsupportedImageOs, ArchivePlatformMismatch, and the errors of
+        Raises BlobDigestMismatch, UnsupportedImageOs, ArchivePlatformMismatch, and the errors of
         `_resolve_layers`.
         """
         config = members.get_document(saved.Config)
         expected = parse_member_digest(members.resolve(saved.Config))
         if expected not in {None, sha256_of(config)}:
             assert expected is not None
-            raise WrongBlobDigest(expected=expected, actual=sha256_of(config))
+            raise BlobDigestMismatch(expected=expected, actual=sha256_of(config))
         spec = image_config.decode(config)
         if spec.os not in {"", "linux"}:
             raise UnsupportedImageOs(spec.os)
@@ -214,11 +214,11 @@ class ImageLoader(StoreUser, kw_only=True):
     ) -> list[Descriptor]:
         """Return the blob of each layer, from the archive or the local store.
 
-        Raises Conflict for too many layers, LengthMismatch, InvalidDiffId, InvalidArchive.
+        Raises Conflict for too many layers, LayerCountMismatch, InvalidDiffId, InvalidArchive.
         """
         check_depth(len(names))
         if len(names) != len(diff_ids):
-            raise LengthMismatch(layers=len(names), diff_ids=len(diff_ids))
+            raise LayerCountMismatch(layers=len(names), diff_ids=len(diff_ids))
         return [
             self._resolve_layer(index, members.resolve(name), diff_id, members)
             for index, (name, diff_id) in enumerate(zip(names, diff_ids, strict=True))

@@ -20,7 +20,7 @@ from msgspec import Struct, field
 from sampan.lib.tar.reader import BLOCK, CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
 from sampan.oci.digest import SHA256_PREFIX, Digest, InvalidDigest, parse_digest, sha256_of
 from sampan.oci.platform import Platform
-from sampan.store.content import ContentStore, WrongBlobDigest
+from sampan.store.content import BlobDigestMismatch, ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.ingest import IngestedLayer, LayerIngest
 from sampan.store.layout import documents as oci_layout
@@ -128,7 +128,8 @@ class MemberReader(StoreUser, kw_only=True):
     def read(self, source: Readable, members: ArchiveMembers) -> None:
         """Read an archive into `members`; the caller must commit or drop its staged layers.
 
-        Raises InvalidArchive, and WrongBlobDigest if a member doesn't match the digest in its name.
+        Raises InvalidArchive, and BlobDigestMismatch if a member doesn't match the digest in its
+        name.
         """
         _, stream = open_decompressed(source)
         reader = TarReader(stream)
@@ -155,7 +156,7 @@ class MemberReader(StoreUser, kw_only=True):
         """Read one archive member into `members`: as a document, a layer or an empty file.
 
         A layer that is already stored is not ingested again, and unrecognized members are ignored.
-        Raises WrongBlobDigest if the content does not match the digest in the name.
+        Raises BlobDigestMismatch if the content does not match the digest in the name.
         """
         if name in _INDEX_FILES or name.endswith(".json"):
             members.add_document(name, reader.read_all(MAX_DOCUMENT_BYTES))
@@ -168,7 +169,7 @@ class MemberReader(StoreUser, kw_only=True):
             data = bytes(head) + reader.read_all(MAX_DOCUMENT_BYTES)
             if expected not in {None, sha256_of(data)}:
                 assert expected is not None
-                raise WrongBlobDigest(expected=expected, actual=sha256_of(data))
+                raise BlobDigestMismatch(expected=expected, actual=sha256_of(data))
             members.add_document(name, data)
         elif _is_layer(name, head) and not self._reuse_stored_layer(
             name, expected or _guess_digest(name), members

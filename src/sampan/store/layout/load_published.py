@@ -32,7 +32,7 @@ class PublishedImage(Struct, frozen=True):
     it.
     """
 
-    top: Descriptor
+    root: Descriptor
     names: tuple[Reference, ...]
     images: dict[Digest, SavedImage]
     configs: frozenset[str]

@@ -68,7 +68,7 @@ class _ArchiveWriter:
         images_by_id = {image.id: image for image, _ in images}
         for copy in published:
             self._add_published(copy)
-            index += _make_index_entries(copy.top, copy.references)
+            index += _make_index_entries(copy.root, copy.references)
             saved.append(_make_saved_image(copy.image, copy.layers, copy.references, images_by_id))
             _add_names(repositories, copy.image, copy.references)
         for image, references in images:

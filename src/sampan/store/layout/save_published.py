@@ -22,7 +22,7 @@ class PublishedCopy(Struct, frozen=True):
     root manifest and all stored blobs reachable from it.
     """
 
-    top: Descriptor
+    root: Descriptor
     references: Sequence[Reference]
     image: Image
     layers: Sequence[Descriptor]
@@ -40,7 +40,9 @@ def find_published_copy(
     Also returns None if the manifest's config is not this image's.
     """
     roots = images.root_manifests
-    root = None if named_image.top is None else roots.find_descriptor(named_image.top)
+    root = (
+        None if named_image.root_digest is None else roots.find_descriptor(named_image.root_digest)
+    )
     manifest = (
         None
         if root is None

@@ -17,7 +17,7 @@ from sampan.linux.beneath import resolve_beneath
 from sampan.linux.file_owner import act_as
 from sampan.linux.idmap import IdMap
 from sampan.linux.privileges import read_privileges
-from sampan.linux.sync import EarlySync
+from sampan.linux.sync import BackgroundSync
 from sampan.oci.digest import SHA256_PREFIX, Digest
 from sampan.store.trees.decompress import Compression, open_decompressed
 from sampan.store.trees.entry_owners import make_extract_transform, make_unmapped_to_root_transform
@@ -56,7 +56,7 @@ class _WritebackReader:
 
     def __init__(self, source: Readable, root: Path) -> None:
         self._source = source
-        self._early_sync = EarlySync(root, _SYNC_EVERY_BYTES)
+        self._early_sync = BackgroundSync(root, _SYNC_EVERY_BYTES)
 
     def read(self, size: int, /) -> Bytes:
         data = self._source.read(size)

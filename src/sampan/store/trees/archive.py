@@ -109,7 +109,7 @@ class TreeWriter:
     def finish(self) -> tuple[int, int]:
         """End the archive; return the size of its regular files and the number of its members."""
         self._writer.finish()
-        return self._writer.file_bytes, self._writer.members
+        return self._writer.file_bytes, self._writer.member_count
 
     def add_root(self, root: Path | int) -> None:
         """Write a directory's content, without the directory itself."""

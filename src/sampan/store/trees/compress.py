@@ -46,7 +46,7 @@ class LayerFormat(Struct, frozen=True):
 
     compression: Compression = Compression.GZIP
     level: int | None = None
-    forces: bool = False
+    force_compression: bool = False
     is_oci: bool = True
 
 
@@ -89,7 +89,9 @@ def ensure_format(
     """
     compression = _detect_compression(content, blob)
     is_supported = compression in _OCI_TYPES and compression is not Compression.PLAIN
-    if compression is layer_format.compression or (is_supported and not layer_format.forces):
+    if compression is layer_format.compression or (
+        is_supported and not layer_format.force_compression
+    ):
         media_types = _OCI_TYPES if layer_format.is_oci else _DOCKER_TYPES
         return Descriptor(mediaType=media_types[compression], digest=blob.digest, size=blob.size)
     return Recompressor(content, blob, lease, layer_format).run()

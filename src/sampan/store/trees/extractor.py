@@ -32,7 +32,7 @@ from sampan.store.trees.members import (
     WHITEOUT_PREFIX,
     BadEntry,
     DirectoryInTheWay,
-    EscapingEntry,
+    EntryOutsideTarget,
     Parts,
     convert_extract_error,
     split_clean,
@@ -190,12 +190,12 @@ class Extractor:
     def _add_hard_link(self, parent: int, name: str, entry: TarEntry) -> None:
         """Create a hard link; a link to itself is ignored.
 
-        Raises BadEntry if the target is missing or a directory, and EscapingEntry if it is the
+        Raises BadEntry if the target is missing or a directory, and EntryOutsideTarget if it is the
         extraction's root.
         """
         target = self._resolve_name(entry.link)
         if not target or target == self._into:
-            raise EscapingEntry(entry.link)
+            raise EntryOutsideTarget(entry.link)
         action = f"link /{entry.link.lstrip('/')}"
         try:
             directory = self._directories.open(target[:-1], create=False)
@@ -248,7 +248,7 @@ class Extractor:
         """Convert a `.wh.` member to an overlay whiteout or an opaque marker.
 
         Other `.wh..wh.` names are ignored. If this layer already has the name, the entry remains,
-        and a directory becomes opaque. Raises EscapingEntry for "", "." or "..".
+        and a directory becomes opaque. Raises EntryOutsideTarget for "", "." or "..".
         """
         parent = self._directories.open(parts[:-1])
         basename = parts[-1]
@@ -259,7 +259,7 @@ class Extractor:
             return
         hidden = basename.removeprefix(WHITEOUT_PREFIX)
         if hidden in {"", ".", ".."}:
-            raise EscapingEntry(name)
+            raise EntryOutsideTarget(name)
         try:
             os.mknod(hidden, stat.S_IFCHR, 0, dir_fd=parent)
         except FileExistsError:
@@ -272,7 +272,7 @@ class Extractor:
     def _resolve_name(self, name: str) -> Parts:
         """Return the path components, relative to the root, for the member `name`.
 
-        With `reject_escapes`, raises EscapingEntry for a relative name outside the target.
+        With `reject_escapes`, raises EntryOutsideTarget for a relative name outside the target.
         """
         strict = self._reject_escapes and not name.startswith("/")
         return self._into + (split_strict(name) if strict else split_clean(name))

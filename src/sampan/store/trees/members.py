@@ -31,7 +31,7 @@ _SPECIAL_COMPONENTS = frozenset({"", ".", ".."})
 _DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
-class EscapingEntry(InvalidArgument):
+class EntryOutsideTarget(InvalidArgument):
     def __init__(self, name: str) -> None:
         super().__init__(f"archive member {name!r} is outside of the target directory")
 
@@ -56,7 +56,7 @@ class NoSpace(Internal):
         super().__init__(f"write {target}: no space left on device", hint=NO_SPACE_HINT)
 
 
-def is_full(error: OSError) -> bool:
+def is_no_space_error(error: OSError) -> bool:
     """Return whether the error means that the disk or its quota is full."""
     return error.errno in _DISK_FULL_ERRNOS
 
@@ -75,7 +75,7 @@ def convert_extract_error(error: OSError, name: str, owner: tuple[int, int] = (0
         return BadEntry("lchown", name, reason.format(*owner))
     if error.errno in _BAD_NAME_ERRNOS | _BAD_METADATA_ERRNOS:
         return BadEntry("open", name, os.strerror(error.errno).lower())
-    if is_full(error):
+    if is_no_space_error(error):
         return NoSpace(f"/{name.lstrip('/')}")
     return error
 
@@ -86,10 +86,10 @@ def split_clean(name: str) -> Parts:
 
 
 def split_strict(name: str) -> Parts:
-    """Split a member's name into components; raise EscapingEntry if it leaves the root."""
+    """Split a member's name into components; raise EntryOutsideTarget if it leaves the root."""
     parts, escapes = _split(name)
     if escapes:
-        raise EscapingEntry(name)
+        raise EntryOutsideTarget(name)
     return parts
 
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import ManagerLink, ManagerPicker
@@ -36,15 +36,15 @@ from sampan.swarm.dispatcher.routes import (
 from sampan.swarm.messages import (
     Assigned,
     Barrier,
-    Down,
     Hello,
-    LogsUnwanted,
-    LogsWanted,
+    ManagerAddresses,
+    ManagerMessage,
     ManagerShutdown,
     NodeUpdate,
+    SubscribeLogs,
+    UnsubscribeLogs,
     Welcome,
 )
-from sampan.swarm.messages import ManagerAddresses as ManagersTold
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ class SessionEnded(Unavailable):
         super().__init__("the manager ended the session")
 
 
-class Agent(Collaborator, kw_only=True):
+class Agent(BaseComponent, kw_only=True):
     """Keeps a session with some manager and passes its assignments to the worker."""
 
     executor: Executor
@@ -139,7 +139,11 @@ class Agent(Collaborator, kw_only=True):
         self._backoff_ns = 0
 
     async def _handle_messages(
-        self, messages: AsyncIterator[Down], logs: LogPublisher, link: ManagerLink, session: str
+        self,
+        messages: AsyncIterator[ManagerMessage],
+        logs: LogPublisher,
+        link: ManagerLink,
+        session: str,
     ) -> None:
         """Handle messages until `ManagerShutdown`.
 
@@ -156,11 +160,11 @@ class Agent(Collaborator, kw_only=True):
                         self._backoff_ns = 0
                     case NodeUpdate():
                         await self.executor.configure(message.node)
-                    case ManagersTold():
+                    case ManagerAddresses():
                         self.managers.set_addresses(message.addresses)
-                    case LogsWanted():
+                    case SubscribeLogs():
                         logs.subscribe(message)
-                    case LogsUnwanted():
+                    case UnsubscribeLogs():
                         logs.unsubscribe(message.subscription)
                     case Barrier():
                         await link.call(ACK_BARRIER, BarrierAck(session, message.number))
@@ -190,7 +194,7 @@ class Agent(Collaborator, kw_only=True):
             self.worker.reports.acknowledge(batch)
 
 
-def enqueue_message(pending: list[Down], message: Down) -> None:
+def enqueue_message(pending: list[ManagerMessage], message: ManagerMessage) -> None:
     """Append a message; an assignment's networks move to the first waiting assignment, if any."""
     if isinstance(message, Assigned) and message.networks is not None:
         for index, earlier in enumerate(pending):
@@ -202,12 +206,14 @@ def enqueue_message(pending: list[Down], message: Down) -> None:
     pending.append(message)
 
 
-async def coalesce_messages(messages: AsyncIterator[Down]) -> AsyncGenerator[Down, None]:
+async def coalesce_messages(
+    messages: AsyncIterator[ManagerMessage],
+) -> AsyncGenerator[ManagerMessage, None]:
     """Read messages ahead and yield them in order, dropping outdated network states.
 
     Applying networks is most of an assignment's work, and only the newest state matters.
     """
-    pending: list[Down] = []
+    pending: list[ManagerMessage] = []
     wakeup = asyncio.Event()
 
     async def read() -> None:

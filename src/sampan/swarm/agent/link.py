@@ -10,13 +10,13 @@ from typing import Protocol, cast
 import msgspec
 from msgspec import field
 
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher import routes
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker
 from sampan.swarm.dispatcher.sessions import KEEPALIVE_NS
-from sampan.swarm.messages import DOWN, Down, Hello
+from sampan.swarm.messages import MESSAGE_DECODER, Hello, ManagerMessage
 from sampan.swarm.peer.client import KnownManagers, NodeUnreachable, NoManager, PeerClient
 from sampan.swarm.peer.methods import PeerMethod, Reply, RequestBody
 
@@ -31,7 +31,9 @@ class ManagerLink(Protocol):
 
     address: str  # also names the manager in the log
 
-    def open_session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
+    def open_session(
+        self, hello: Hello
+    ) -> AbstractAsyncContextManager[AsyncIterator[ManagerMessage]]:
         """Open a session; its messages end when the manager ends it."""
 
     async def call(
@@ -40,14 +42,14 @@ class ManagerLink(Protocol):
         """Make one of a session's calls (dispatcher/routes.py); 0 means the default timeout."""
 
 
-class PeerLink(Collaborator):
+class PeerLink(BaseComponent):
     """The link to a manager on another node."""
 
     client: PeerClient
     address: str
 
     @asynccontextmanager
-    async def open_session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
+    async def open_session(self, hello: Hello) -> AsyncIterator[AsyncIterator[ManagerMessage]]:
         """Open a session stream, whose reads time out after `IDLE_TIMEOUT_S`."""
         stream = self.client.stream(
             self.address, routes.SESSION_PATH, hello, read_timeout_s=IDLE_TIMEOUT_S
@@ -55,10 +57,10 @@ class PeerLink(Collaborator):
         async with stream as lines:
             yield (self._decode(line) async for line in lines)
 
-    def _decode(self, line: bytes) -> Down:
+    def _decode(self, line: bytes) -> ManagerMessage:
         """Decode a manager's message. Raises NodeUnreachable if it is malformed."""
         try:
-            return DOWN.decode(line)
+            return MESSAGE_DECODER.decode(line)
         except msgspec.DecodeError as error:
             raise NodeUnreachable(self.address, f"unrecognized message: {error}") from error
 
@@ -68,7 +70,7 @@ class PeerLink(Collaborator):
         return await self.client.call(self.address, method, request, timeout_s=timeout_s)
 
 
-class LocalLink(Collaborator):
+class LocalLink(BaseComponent):
     """The link of a manager's own agent, without a network."""
 
     dispatcher: NodeDispatcher
@@ -77,7 +79,9 @@ class LocalLink(Collaborator):
     node_address: str  # without a port: the node's status shows it
     address: str = "local"
 
-    def open_session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
+    def open_session(
+        self, hello: Hello
+    ) -> AbstractAsyncContextManager[AsyncIterator[ManagerMessage]]:
         return aclosing(self.dispatcher.serve_session(self.node_id, hello, self.node_address))
 
     async def call(
@@ -88,7 +92,7 @@ class LocalLink(Collaborator):
         return cast("Reply", await handler(self.node_id, request))
 
 
-class ManagerPicker(Collaborator):
+class ManagerPicker(BaseComponent):
     """Picks managers for an agent, preferring the local manager that `get_local` returns.
 
     The node's membership updates `addresses` and persists them across restarts.

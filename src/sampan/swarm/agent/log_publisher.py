@@ -18,7 +18,7 @@ from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.dispatcher.routes import PUBLISH_LOGS, PublishLogsRequest
 from sampan.swarm.log_order import merge_by_time
-from sampan.swarm.messages import LogLines, LogsWanted, TaskLogLine
+from sampan.swarm.messages import LogLines, SubscribeLogs, TaskLogLine
 from sampan.swarm.model import Task
 
 log = logging.getLogger(__name__)
@@ -41,7 +41,7 @@ class LogPublisher:
         self._session = session
         self._running: dict[str, asyncio.Task[None]] = {}
 
-    def subscribe(self, request: LogsWanted) -> None:
+    def subscribe(self, request: SubscribeLogs) -> None:
         """Start serving a subscription in the background."""
         job = asyncio.create_task(self._serve(request), name=f"logs {request.subscription}")
         self._running[request.subscription] = job
@@ -56,7 +56,7 @@ class LogPublisher:
         """Cancel all subscriptions, and wait for them to finish."""
         await cancel_all(self._running.values())
 
-    async def _serve(self, request: LogsWanted) -> None:
+    async def _serve(self, request: SubscribeLogs) -> None:
         """Read and forward the requested logs. Skip unknown tasks, and log send failures."""
         tasks_by_id = self._worker.tasks
         tasks = [tasks_by_id[task] for task in request.tasks if task in tasks_by_id]
@@ -70,7 +70,9 @@ class LogPublisher:
         finally:
             await cancel_all(readers)
 
-    async def _read(self, tasks: Sequence[Task], request: LogsWanted, queue: LogBatchQueue) -> None:
+    async def _read(
+        self, tasks: Sequence[Task], request: SubscribeLogs, queue: LogBatchQueue
+    ) -> None:
         """Queue the tasks' lines merged by time, errors as text, and None at the end."""
         logs = [self._read_task(task, request, queue) for task in tasks]
         async with aclosing(merge_by_time(logs)) as merged:
@@ -79,7 +81,7 @@ class LogPublisher:
         await queue.put(None)
 
     async def _read_task(
-        self, task: Task, request: LogsWanted, queue: LogBatchQueue
+        self, task: Task, request: SubscribeLogs, queue: LogBatchQueue
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Yield nonempty batches of the task's log lines; put an error's message into `queue`.
 

@@ -65,10 +65,10 @@ class TaskManager:
     @property
     def desired(self) -> TaskState:
         """The desired state; SHUTDOWN if the managers already consider the task ended."""
-        given_up = is_terminal_state(self.task.status.state) and not is_terminal_state(
+        ended_remotely = is_terminal_state(self.task.status.state) and not is_terminal_state(
             self.status.state
         )
-        return TaskState.SHUTDOWN if given_up else self.task.desired_state
+        return TaskState.SHUTDOWN if ended_remotely else self.task.desired_state
 
     async def run(self) -> None:
         """Run steps until cancelled, retrying transient failures with exponential backoff."""

@@ -140,11 +140,11 @@ def _view_secret(secret: Secret) -> SecretView:
     return SecretView(
         **describe_object(secret),
         Spec=replace(secret.spec, Data=""),
-        Editions=revisions.view_editions(secret),
+        Editions=revisions.view_revisions(secret),
     )
 
 
 def _view_config(config: Config) -> ConfigView:
     return ConfigView(
-        **describe_object(config), Spec=config.spec, Editions=revisions.view_editions(config)
+        **describe_object(config), Spec=config.spec, Editions=revisions.view_revisions(config)
     )

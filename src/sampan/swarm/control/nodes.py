@@ -35,7 +35,7 @@ DEMOTION_TIMEOUT_S = 20.0
 class ManagerState(Struct, frozen=True):
     """A manager's state in etcd: whether it is the leader, and whether it is reachable."""
 
-    leads: bool
+    is_leader: bool
     is_reachable: bool
 
 
@@ -148,7 +148,7 @@ def _is_manager(node: Node) -> bool:
 
 def _get_state(node: Node, states: Mapping[str, ManagerState]) -> ManagerState:
     """Return the manager's state; an unknown one counts as reachable and not leading."""
-    return states.get(node.id, ManagerState(leads=False, is_reachable=True))
+    return states.get(node.id, ManagerState(is_leader=False, is_reachable=True))
 
 
 def _view_manager(node: Node, states: Mapping[str, ManagerState]) -> ManagerStatusView | None:
@@ -157,7 +157,7 @@ def _view_manager(node: Node, states: Mapping[str, ManagerState]) -> ManagerStat
         return None
     state = _get_state(node, states)
     return ManagerStatusView(
-        Leader=state.leads,
+        Leader=state.is_leader,
         Reachability="reachable" if state.is_reachable else "unreachable",
         Addr=node.manager.addr,
     )

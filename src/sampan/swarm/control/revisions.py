@@ -21,13 +21,13 @@ from sampan.runtime.signals import parse_signal
 from sampan.swarm.agent.dependencies import list_file_ids
 from sampan.swarm.control.lookup import write
 from sampan.swarm.control.rpc_errors import FailedPrecondition, OutOfSequence, RpcInvalidArgument
-from sampan.swarm.model import Config, Edition, Secret, Service
+from sampan.swarm.model import Config, ContentRevision, Secret, Service
 from sampan.swarm.store.interface import Change, ObjectMissing, OutOfDate, Store, Update
 from sampan.swarm.store.tables import Tables
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 from sampan.wire.swarm_views import RevisionView
 
-MAX_EARLIER_EDITIONS = 5
+MAX_EARLIER_REVISIONS = 5
 MAX_RECORD_CHARACTERS = 1_400_000  # total for all revisions; etcd's default limit is 1.5 MiB
 ON_UPDATE_LABEL = "org.sampan.on-update"
 RESTART = "restart"
@@ -154,7 +154,7 @@ def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReactio
 
     The current content joins the history, whose oldest entries are dropped to fit the limits.
     """
-    previous = Edition(
+    previous = ContentRevision(
         number=item.edition, data=item.spec.Data, since_ns=item.since_ns or item.created_ns
     )
     return replace(
@@ -162,7 +162,7 @@ def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReactio
         spec=replace(item.spec, Data=data),
         edition=item.edition + 1,
         since_ns=now_ns,
-        earlier=tuple(_limit_editions((previous, *item.earlier), len(data))),
+        earlier=tuple(_limit_revisions((previous, *item.earlier), len(data))),
         signal=reaction.signal,
     )
 
@@ -178,12 +178,12 @@ def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
     return replace_content(replace(item, earlier=tuple(older)), last.data, now_ns, reaction)
 
 
-def _limit_editions(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
+def _limit_revisions(earlier: Sequence[ContentRevision], size: int) -> Iterator[ContentRevision]:
     """Yield the newest revisions that fit in a record that already has `size` characters.
 
     Stops at `MAX_EARLIER_REVISIONS`, or before exceeding `MAX_RECORD_CHARACTERS`.
     """
-    for revision in earlier[:MAX_EARLIER_EDITIONS]:
+    for revision in earlier[:MAX_EARLIER_REVISIONS]:
         size += len(revision.data)
         if size > MAX_RECORD_CHARACTERS:
             return
@@ -201,11 +201,11 @@ def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
     return changes
 
 
-def view_editions(item: Secret | Config) -> list[RevisionView] | None:
+def view_revisions(item: Secret | Config) -> list[RevisionView] | None:
     """Return the content revisions, newest first; None if the content never changed."""
     if item.edition == 1:
         return None
-    current = Edition(number=item.edition, data="", since_ns=item.since_ns)
+    current = ContentRevision(number=item.edition, data="", since_ns=item.since_ns)
     return [
         RevisionView(Number=revision.number, CreatedAt=gotime.format_ns(revision.since_ns))
         for revision in (current, *item.earlier)

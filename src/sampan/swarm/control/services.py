@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from sampan.errors import Internal
 from sampan.lib.go import gotime
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.swarm.control import image_ids, views
 from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object, write
 from sampan.swarm.control.references import check_references, resolve_networks
@@ -58,7 +58,7 @@ FILTERS = ("id", "name", "label", "mode", "runtime")
 PREVIOUS = "previous"
 
 
-class SwarmServices(Collaborator):
+class SwarmServices(BaseComponent):
     store: Store
     random_name: Callable[[], str]
     find_image: image_ids.FindImage

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import Clock
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.sessions import NodeSession
 
@@ -26,17 +26,17 @@ class RemoteBarriers(Protocol):
     async def wait_applied(self, revision: int) -> None: ...
 
 
-class Barriers(Collaborator, kw_only=True):
+class Barriers(BaseComponent, kw_only=True):
     """Waits for nodes to apply changes. `seen_revision` is the last revision that sessions saw."""
 
     sessions: Callable[[], Iterable[NodeSession]]
     seen_revision: Callable[[], int]
-    others: Callable[[], Sequence[RemoteBarriers]]
+    other_managers: Callable[[], Sequence[RemoteBarriers]]
     clock: Clock
 
     async def wait_applied_everywhere(self, revision: int) -> None:
         """Wait until all nodes have applied this revision; a timeout is not an error."""
-        others = [self._wait_for_manager(other, revision) for other in self.others()]
+        others = [self._wait_for_manager(other, revision) for other in self.other_managers()]
         await asyncio.gather(self.wait_applied(revision), *others)
 
     async def _wait_for_manager(self, other: RemoteBarriers, revision: int) -> None:
@@ -56,7 +56,7 @@ class Barriers(Collaborator, kw_only=True):
                 return
             await self.clock.sleep(POLL_INTERVAL_NS)
         barriers = [(session, session.request_barrier()) for session in self.sessions()]
-        while any(not session.has_passed(number) for session, number in barriers):
+        while any(not session.has_acked_barrier(number) for session, number in barriers):
             if self.clock.monotonic_ns() >= deadline_ns:
                 return
             await self.clock.sleep(POLL_INTERVAL_NS)

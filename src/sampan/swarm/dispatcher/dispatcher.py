@@ -27,9 +27,9 @@ from sampan.swarm.dispatcher.registration import Registrar
 from sampan.swarm.dispatcher.report_writer import ReportWriter
 from sampan.swarm.dispatcher.sessions import NodeSession, NoSuchSession, measure_stall_ns
 from sampan.swarm.messages import (
-    Down,
     Hello,
     ManagerAddresses,
+    ManagerMessage,
     ManagerShutdown,
     NodeUpdate,
     TaskReport,
@@ -56,7 +56,7 @@ class NodeDispatcher:
         self,
         store: Store,
         clock: Clock,
-        others: Callable[[], Sequence[RemoteBarriers]] = tuple,
+        other_managers: Callable[[], Sequence[RemoteBarriers]] = tuple,
         is_store_unresponsive: Callable[[], bool] = lambda: False,
     ) -> None:
         self._store = store
@@ -72,7 +72,7 @@ class NodeDispatcher:
         self.barriers = Barriers(
             sessions=lambda: list(self._sessions.values()),
             seen_revision=lambda: self._seen_revision,
-            others=others,
+            other_managers=other_managers,
             clock=clock,
         )
 
@@ -99,7 +99,7 @@ class NodeDispatcher:
         unresponsive_s = 0
         while True:
             # No other manager to send them to.
-            polls_slowly = not unresponsive_s and not self.barriers.others()
+            polls_slowly = not unresponsive_s and not self.barriers.other_managers()
             await self._clock.sleep(DEFAULT_HEARTBEAT_NS if polls_slowly else NANOS)
             unresponsive_s = unresponsive_s + 1 if self._is_store_unresponsive() else 0
             if unresponsive_s >= STORE_UNRESPONSIVE_TIMEOUT_S and self._sessions:
@@ -139,7 +139,7 @@ class NodeDispatcher:
 
     async def serve_session(
         self, node_id: str, hello: Hello, addr: str
-    ) -> AsyncGenerator[Down, None]:
+    ) -> AsyncGenerator[ManagerMessage, None]:
         """Mark the node as ready, replace any previous session, and stream its messages.
 
         Raises Unavailable during shutdown, and ObjectMissing if the node is not a member.
@@ -194,7 +194,7 @@ class NodeDispatcher:
             period_ns=get_heartbeat_period_ns(self._store.tables),
             assignments=Assignments(node_id, self._store.tables, self._networks),
             clock=self._clock,
-            barriers=hello.barriers,
+            supports_barriers=hello.barriers,
         )
         if (old := self._sessions.get(node_id)) is not None:
             old.end()

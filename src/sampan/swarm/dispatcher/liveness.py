@@ -34,7 +34,7 @@ class SessionSource(Protocol):
         ...
 
 
-class Liveness:
+class LivenessMonitor:
     """Declares nodes without a session down. `managers` includes this manager."""
 
     def __init__(

@@ -19,7 +19,13 @@ from sampan.lib.log import fields
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.dispatcher.sessions import NodeSession
 from sampan.swarm.log_order import merge_by_time
-from sampan.swarm.messages import LogLines, LogsUnwanted, LogsWanted, TaskLogLine, TaskLogOptions
+from sampan.swarm.messages import (
+    LogLines,
+    SubscribeLogs,
+    TaskLogLine,
+    TaskLogOptions,
+    UnsubscribeLogs,
+)
 from sampan.swarm.model import Task
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreCommit
@@ -76,7 +82,7 @@ class LogBroker:
         subscription = secrets.token_hex(12)
         queue = self._queues[subscription] = asyncio.Queue(MAX_QUEUED_BATCHES)
         requested = frozenset(tasks)
-        session.send(LogsWanted(subscription=subscription, tasks=tuple(tasks), options=options))
+        session.send(SubscribeLogs(subscription=subscription, tasks=tuple(tasks), options=options))
         try:
             while True:
                 batch = await _wait_for_batch(queue, session)
@@ -89,7 +95,7 @@ class LogBroker:
             del self._queues[subscription]
             while not queue.empty():  # unblock a pending `publish`
                 queue.get_nowait()
-            session.send(LogsUnwanted(subscription=subscription))
+            session.send(UnsubscribeLogs(subscription=subscription))
 
     async def publish(self, batch: LogLines) -> bool:
         """Queue a batch, waiting while the reader lags. Return False if the reader is gone."""
@@ -137,8 +143,8 @@ class TaskLogs:
                 reader.watch_new_tasks(stack.enter_context(self._store.watch()), select_new)
             async for batch in await stack.enter_async_context(aclosing(reader.stream())):
                 yield batch
-        if reader.reasons:
-            raise IncompleteLogs(reader.reasons)
+        if reader.errors:
+            raise IncompleteLogs(reader.errors)
 
 
 class _Queue(asyncio.Queue[LogLines | None]):
@@ -157,7 +163,7 @@ class _LogReader:
         self._node_queues: list[_Queue] = []  # otherwise one per node, merged by time
         self._workers: set[asyncio.Task[None]] = set()
         self._task_ids: set[str] = set()
-        self.reasons: list[str] = []
+        self.errors: list[str] = []
 
     def add_tasks(self, tasks: Sequence[Task]) -> None:
         """Start fetching the logs of those tasks that have one and aren't being read yet."""
@@ -198,7 +204,7 @@ class _LogReader:
             if batch is None:
                 queue.writers -= 1
                 continue
-            self.reasons += batch.errors
+            self.errors += batch.errors
             if batch.lines:
                 yield batch.lines
 
@@ -217,10 +223,10 @@ class _LogReader:
         try:
             await self._forward_from_any(node_id, tasks, queue)
         except SampanError as error:
-            self.reasons.append(error.message)
+            self.errors.append(error.message)
         except Exception:
             log.exception(fields("logs.broke", node=node_id))
-            self.reasons.append(f"node {node_id} failed")
+            self.errors.append(f"node {node_id} failed")
         await queue.put(None)
 
     async def _forward_from_any(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:

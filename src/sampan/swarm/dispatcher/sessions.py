@@ -16,10 +16,10 @@ from sampan.lib.concurrency.clock import Clock
 from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.messages import (
-    Alive,
     Barrier,
-    Down,
+    Keepalive,
     ManagerAddresses,
+    ManagerMessage,
     ManagerShutdown,
     NodeUpdate,
     Welcome,
@@ -55,7 +55,7 @@ class NodeSession:
         period_ns: int,
         assignments: Assignments,
         clock: Clock,
-        barriers: bool = False,
+        supports_barriers: bool = False,
     ) -> None:
         self.id = identifier
         self.node_id = node_id
@@ -65,10 +65,10 @@ class NodeSession:
         self.stream_closed = asyncio.Event()  # its stream has ended
         self._assignments = assignments
         self._clock = clock
-        self._queue: deque[Down] = deque()
+        self._queue: deque[ManagerMessage] = deque()
         self._stale = False
         self.ended = False
-        self._supports_barriers = barriers
+        self._supports_barriers = supports_barriers
         # The latest barrier numbers.
         self._requested_barrier = self._sent_barrier = self._acked_barrier = 0
         self._wakeup = asyncio.Event()
@@ -78,7 +78,7 @@ class NodeSession:
         """Extend the session by three heartbeat periods."""
         self.expires_ns = self._clock.monotonic_ns() + MAX_MISSED_HEARTBEATS * self.period_ns
 
-    def send(self, message: Down) -> None:
+    def send(self, message: ManagerMessage) -> None:
         """Queue a message for the node without waiting."""
         self._queue.append(message)
         self._wakeup.set()
@@ -102,7 +102,7 @@ class NodeSession:
         """Record that the node has applied all messages before the barrier `number`."""
         self._acked_barrier = max(self._acked_barrier, number)
 
-    def has_passed(self, number: int) -> bool:
+    def has_acked_barrier(self, number: int) -> bool:
         """Return whether the node acknowledged the barrier, is gone, or has no barrier support."""
         return self.ended or self._acked_barrier >= number
 
@@ -113,7 +113,7 @@ class NodeSession:
 
     async def stream(
         self, node: NodeUpdate, managers: ManagerAddresses
-    ) -> AsyncGenerator[Down, None]:
+    ) -> AsyncGenerator[ManagerMessage, None]:
         """Yield the session's messages until it ends or `ManagerShutdown` is sent. Call it once.
 
         Starts with `Welcome`, `node`, `managers` and the complete assignment. Then come queued
@@ -157,4 +157,4 @@ class NodeSession:
                 async with asyncio.timeout(min(self.period_ns, KEEPALIVE_NS) / NANOS):
                     await self._wakeup.wait()
             except TimeoutError:
-                self._queue.append(Alive())
+                self._queue.append(Keepalive())

@@ -32,7 +32,7 @@ _DIGEST_BYTES = 32
 _RESTORE_TIMEOUT_S = 120.0
 
 
-class Backups:
+class EtcdBackups:
     def __init__(self, client: EtcdClient, directory: Path, workers: Workers) -> None:
         self._client = client
         self._directory = directory

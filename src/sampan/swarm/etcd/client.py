@@ -111,12 +111,12 @@ class EtcdClient:
         endpoints: Sequence[str],
         tls: TlsProvider | None = None,
         headers: Mapping[str, str] | None = None,
-        login: EtcdCredentials | None = None,
+        credentials: EtcdCredentials | None = None,
     ) -> None:
         self._endpoints = tuple(endpoint.rstrip("/") for endpoint in endpoints)
         self._tls = tls
         self._headers = dict(headers or {})
-        self._login = login
+        self._credentials = credentials
         self._streams: set[aiohttp.ClientResponse] = set()
         self._endpoint_index = 0
         self._session: aiohttp.ClientSession | None = None
@@ -133,7 +133,9 @@ class EtcdClient:
             await self._log_in(timeout_s)
             return await self._call_once(path, body or {}, timeout_s)
         except EtcdRejected as error:
-            if self._login is None or not self._login.drop_stale_token(error.code, error.message):
+            if self._credentials is None or not self._credentials.drop_stale_token(
+                error.code, error.message
+            ):
                 raise
         await self._log_in(timeout_s)
         return await self._call_once(path, body or {}, timeout_s)
@@ -166,15 +168,15 @@ class EtcdClient:
 
     async def _log_in(self, timeout_s: float) -> None:
         """Fetch an auth token if needed. Raises EtcdUnavailable if the password is unreadable."""
-        login = self._login
-        if login is None or login.token:
+        credentials = self._credentials
+        if credentials is None or credentials.token:
             return
         try:
-            request = {"name": login.user, "password": login.password()}
+            request = {"name": credentials.user, "password": credentials.password()}
         except OSError as error:
             raise EtcdUnavailable(f"its password can't be read: {error}") from error
         result = await self._call_once(AUTHENTICATE_PATH, request, timeout_s)
-        login.token = str(result["token"])
+        credentials.token = str(result["token"])
 
     @asynccontextmanager
     async def stream(self, path: str, body: EtcdJson) -> AsyncIterator[AsyncIterator[EtcdJson]]:
@@ -207,7 +209,7 @@ class EtcdClient:
             try:
                 self._raise_error(message.get("error", message), endpoint_index)
             except EtcdRejected as error:
-                if self._login is None or not self._login.drop_stale_token(
+                if self._credentials is None or not self._credentials.drop_stale_token(
                     error.code, error.message
                 ):
                     raise
@@ -240,12 +242,12 @@ class EtcdClient:
             self._session = aiohttp.ClientSession(
                 connector=connector, timeout=timeout, read_bufsize=1 << 20
             )
-        login = self._login if path != AUTHENTICATE_PATH else None
+        credentials = self._credentials if path != AUTHENTICATE_PATH else None
         return self._session.request(
             method,
             self._endpoints[self._endpoint_index % len(self._endpoints)] + path,
             data=data,
-            headers=self._headers | ({"Authorization": login.token} if login else {}),
+            headers=self._headers | ({"Authorization": credentials.token} if credentials else {}),
             ssl=(self._tls() if self._tls else None) or True,
         )
 

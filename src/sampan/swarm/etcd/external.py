@@ -89,8 +89,8 @@ class ExternalEtcd(Struct, frozen=True):
 
     def create_client(self) -> EtcdClient:
         """Return a client with the TLS files and any login, whose requests need an etcd leader."""
-        login = EtcdCredentials(self.user, self._read_password) if self.user else None
-        return EtcdClient(self.endpoints, _TlsCache(self).get_context, REQUIRE_LEADER, login)
+        credentials = EtcdCredentials(self.user, self._read_password) if self.user else None
+        return EtcdClient(self.endpoints, _TlsCache(self).get_context, REQUIRE_LEADER, credentials)
 
     def _read_password(self) -> str:
         return Path(self.password_file).read_text().rstrip("\n")

@@ -51,10 +51,10 @@ _NON_ERROR_LINE = re.compile(r'\{"level":"(info|warn)"')
 
 
 class EtcdMissing(Unsupported):
-    def __init__(self, need: HostDependency = ETCD) -> None:
+    def __init__(self, dependency: HostDependency = ETCD) -> None:
         super().__init__(
-            f"swarm managers need the program {need.name}, which isn't installed",
-            hint=need.hint(),
+            f"swarm managers need the program {dependency.name}, which isn't installed",
+            hint=dependency.hint(),
         )
 
 
@@ -75,7 +75,7 @@ class MemberSettings(Struct, frozen=True):
     client_port: int
     peer_listen: str  # host:port, IPv6 in brackets
     peer_advertise: str
-    initial: Mapping[str, str] = field(default_factory=dict)
+    initial_cluster: Mapping[str, str] = field(default_factory=dict)
     joins: bool = False  # joins an existing cluster
     token: str = "sampan"  # noqa: S105 - keeps clusters apart, no secret
     tls: NodeTlsFiles | None = None
@@ -101,9 +101,9 @@ class MemberSettings(Struct, frozen=True):
 
 def find_programs() -> tuple[str, str]:
     """Return the paths of etcd and setpriv. Raises EtcdMissing."""
-    for need in (ETCD, SETPRIV):
-        if not need.find():
-            raise EtcdMissing(need)
+    for dependency in (ETCD, SETPRIV):
+        if not dependency.find():
+            raise EtcdMissing(dependency)
     return ETCD.find(), SETPRIV.find()
 
 
@@ -144,7 +144,7 @@ def make_arguments(
     A single member gets slower heartbeats and elections. Without `initial_cluster`, the cluster is
     this member alone. TLS flags are added only with `settings.tls`.
     """
-    initial = settings.initial or {settings.name: settings.peer_url}
+    initial = settings.initial_cluster or {settings.name: settings.peer_url}
     options = {
         "name": settings.name,
         "data-dir": settings.data_dir,

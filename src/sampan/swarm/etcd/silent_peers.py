@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.net import tcpdiag
 from sampan.linux.net.tcpdiag import TcpConnection
 from sampan.swarm.etcd.members import EtcdMember
@@ -27,7 +27,7 @@ SINGLE_MEMBER_INTERVAL_S = 5.0
 MAX_RETRANSMISSIONS = 4  # the delay starts at 0.2 s and doubles
 
 
-class SilentPeers(Collaborator):
+class DeadPeerMonitor(BaseComponent):
     """Aborts dead connections between etcd members. This member listens at `own_port`."""
 
     own_port: int
@@ -92,7 +92,7 @@ def list_dead_connections(
     return [
         connection
         for connection in connections
-        if connection.repeats >= MAX_RETRANSMISSIONS
+        if connection.retransmissions >= MAX_RETRANSMISSIONS
         and (
             (connection.local_port == own_port and str(connection.remote) in hosts)
             or (str(connection.remote), connection.remote_port) in peers

@@ -80,10 +80,14 @@ class EmptyResponse(MembershipDocument, frozen=True, kw_only=True):
     """An empty success response."""
 
 
-ROOT = PeerMethod("/ca/root", NoneType, bytes, ANYONE, timeout_s=5, verb="GET")
+ROOT = PeerMethod("/ca/root", NoneType, bytes, ANYONE, timeout_s=5, http_method="GET")
 CERTIFICATE = PeerMethod("/ca/certificate", CertificateRequest, IssuedCertificate, ANYONE)
-PING = PeerMethod("/cluster/ping", NoneType, EmptyResponse, ANYONE, timeout_s=1.5, verb="GET")
-MEMBERSHIP = PeerMethod("/cluster/membership", NoneType, MembershipState, timeout_s=5, verb="GET")
+PING = PeerMethod(
+    "/cluster/ping", NoneType, EmptyResponse, ANYONE, timeout_s=1.5, http_method="GET"
+)
+MEMBERSHIP = PeerMethod(
+    "/cluster/membership", NoneType, MembershipState, timeout_s=5, http_method="GET"
+)
 DEPARTURE = PeerMethod("/cluster/departure", NoneType, EmptyResponse, timeout_s=3)
 # These two come from a node that has a manager's certificate but is not a store member yet.
 JOIN = PeerMethod(

@@ -83,7 +83,7 @@ class _KeyringEnvelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     nonce: bytes = b""  # empty: not encrypted
 
 
-class NodeFiles(msgspec.Struct, frozen=True):
+class MembershipFiles(msgspec.Struct, frozen=True):
     """Reads and writes a member's files. All methods block."""
 
     # The persistent directory, <data-root>/swarm.

@@ -15,7 +15,7 @@ from sampan.swarm.store.interface import Store
 PING_INTERVAL_S = 1.5
 
 
-class Reachability:
+class ReachabilityMonitor:
     """Pings the other managers. This node, and managers not pinged yet, count as reachable."""
 
     def __init__(self, store: Store, client: PeerClient, node_id: str) -> None:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.swarm.etcd.members import EtcdMembership
-from sampan.swarm.membership.reachability import Reachability
+from sampan.swarm.membership.reachability import ReachabilityMonitor
 from sampan.swarm.model import Node
 from sampan.swarm.store.interface import Store, StoreCommit, Update
 
@@ -29,9 +29,9 @@ STALE_MEMBER_TIMEOUT_S = 60.0
 PRUNE_INTERVAL_S = 20.0  # check interval while there are no stale members
 
 
-class Roles:
+class RoleReconciler:
     def __init__(
-        self, store: Store, members: EtcdMembership, reachability: Reachability, node_id: str
+        self, store: Store, members: EtcdMembership, reachability: ReachabilityMonitor, node_id: str
     ) -> None:
         self._store = store
         self._members = members

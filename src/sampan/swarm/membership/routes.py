@@ -7,7 +7,7 @@ from aiohttp.web import Response, StreamResponse
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.swarm.etcd.client import EtcdRejected, EtcdUnavailable
 from sampan.swarm.etcd.members import EmbeddedEtcdMembers, EtcdMember
 from sampan.swarm.membership import documents
@@ -45,7 +45,7 @@ class StoreModeMismatch(InvalidArgument):
         )
 
 
-class MembershipRoutes(Collaborator):
+class MembershipRoutes(BaseComponent):
     store: Store
     authority: NodeCertificateAuthority
     members: EmbeddedEtcdMembers | None  # None with an external etcd

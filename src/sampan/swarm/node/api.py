@@ -10,7 +10,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from sampan.errors import SampanError
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.image_ids import FindImage
 from sampan.swarm.control.logs import LogSource
@@ -23,7 +23,7 @@ from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmInfo
 READY_TIMEOUT_S = 10.0
 
 
-class SwarmApi(Collaborator):
+class SwarmApi(BaseComponent):
     """Implements the backends of the swarm's routers."""
 
     node: SwarmNode

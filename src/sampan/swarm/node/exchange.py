@@ -10,7 +10,7 @@ import logging
 from collections.abc import Sequence
 
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.swarm.ca import NodeSubject
 from sampan.swarm.membership.addresses import split_address
 from sampan.swarm.node.identity import NodeIdentity, get_store_addresses
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 RETRY_DELAY_S = 30.0
 
 
-class ExchangeServer(Collaborator):
+class ExchangeServer(BaseComponent):
     identity: NodeIdentity
     credentials: NodeCredentials
     routes: Sequence[PeerRoute]

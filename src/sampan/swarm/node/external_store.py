@@ -34,12 +34,12 @@ class ExternalStore:
         self._state = state
         self.ownership = PrefixOwnership(self.client, etcd.prefix)
 
-    async def ensure_ownership(self, *, is_founder: bool) -> None:
+    async def ensure_ownership(self, *, is_initializing: bool) -> None:
         """Claim the prefix (`is_initializing`) or verify its owner; retry until etcd responds.
 
         Raises PrefixInUse, PrefixOwnerMismatch or EtcdRejected.
         """
-        step = self.ownership.claim if is_founder else self.ownership.check_owner
+        step = self.ownership.claim if is_initializing else self.ownership.check_owner
         while True:
             try:
                 await step(self._state.cluster_id)

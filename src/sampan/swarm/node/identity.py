@@ -10,7 +10,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.etcd.process import MemberSettings, find_free_port
 from sampan.swarm.membership.addresses import join_address, split_address
 from sampan.swarm.membership.authority import get_cluster
-from sampan.swarm.membership.files import Keyring, MemberState, NodeFiles
+from sampan.swarm.membership.files import Keyring, MembershipFiles, MemberState
 from sampan.swarm.model import Cluster
 from sampan.swarm.store.interface import Store
 
@@ -20,7 +20,7 @@ PEER_PORT_OFFSET = 7946 - 2377  # 7946: a port that swarms have open between nod
 class NodeIdentity:
     """The node's state and keyring on disk and in memory, changed by one call each."""
 
-    def __init__(self, files: NodeFiles, workers: Workers, state: MemberState) -> None:
+    def __init__(self, files: MembershipFiles, workers: Workers, state: MemberState) -> None:
         self.files = files
         self.state = state
         self.keyring: Keyring | None = None

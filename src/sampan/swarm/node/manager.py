@@ -25,13 +25,13 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.control.nodes import ManagerState
-from sampan.swarm.etcd.backups import Backups, restore
+from sampan.swarm.etcd.backups import EtcdBackups, restore
 from sampan.swarm.etcd.client import EtcdClient, EtcdRejected, EtcdUnavailable
 from sampan.swarm.etcd.external import EmbeddedEtcdInUse, ExternalEtcdInUse
 from sampan.swarm.etcd.members import EmbeddedEtcdMembers, EtcdMembership, LastManager
 from sampan.swarm.etcd.process import EtcdProcess, find_programs
 from sampan.swarm.etcd.quota import EtcdMaintenance
-from sampan.swarm.etcd.silent_peers import SilentPeers
+from sampan.swarm.etcd.silent_peers import DeadPeerMonitor
 from sampan.swarm.leader import ComponentSupervisor, FunctionComponent, Leadership, SwarmComponent
 from sampan.swarm.membership.addresses import split_address
 from sampan.swarm.membership.authority import NodeCertificateAuthority, describe_issuer
@@ -44,8 +44,8 @@ from sampan.swarm.membership.documents import (
     PromotionRequest,
 )
 from sampan.swarm.membership.external_ca import ExternalSigner
-from sampan.swarm.membership.reachability import Reachability
-from sampan.swarm.membership.roles import Roles
+from sampan.swarm.membership.reachability import ReachabilityMonitor
+from sampan.swarm.membership.roles import RoleReconciler
 from sampan.swarm.membership.rotation import RootRotation
 from sampan.swarm.membership.routes import MembershipRoutes
 from sampan.swarm.model import Cluster, Manager, Node
@@ -90,7 +90,7 @@ class ManagerRole:
     ) -> None:
         self.ready = asyncio.Event()
         self.store: EtcdStore | None = None
-        self.backups: Backups | None = None  # only with an embedded etcd
+        self.backups: EtcdBackups | None = None  # only with an embedded etcd
         self.process = EtcdProcess(make_member_settings(identity))
         self._identity = identity
         self._credentials = credentials
@@ -98,7 +98,9 @@ class ManagerRole:
         self._factories = factories
         self._workers = workers
         self._external = (
-            ExternalStore(factories.external, identity.state) if factories.external else None
+            ExternalStore(factories.external_etcd, identity.state)
+            if factories.external_etcd
+            else None
         )
         if self._external is not None:
             self._etcd = self._external.client
@@ -115,7 +117,7 @@ class ManagerRole:
             self._external.election if self._external else self._members
         )
         self._leadership: Leadership | None = None
-        self._reachability: Reachability | None = None
+        self._reachability: ReachabilityMonitor | None = None
 
     async def run(self, listener: socket, *, force_new_cluster: bool = False) -> None:
         """Start etcd, the replica and the server; serve until cancelled. Closes `listener`.
@@ -152,7 +154,7 @@ class ManagerRole:
         reachable = self._reachability.map_reachable()
         return {
             node.id: ManagerState(
-                leads=bool(leader) and node.manager.member_id == leader,
+                is_leader=bool(leader) and node.manager.member_id == leader,
                 is_reachable=reachable.get(node.id, True),
             )
             for node in self.store.tables.all(Node)
@@ -226,10 +228,10 @@ class ManagerRole:
             force_new_cluster = False  # the restore already created a new cluster
         if self._identity.state.store_joined:
             keyring = self._identity.keyring
-            is_founder = keyring is not None and keyring.founding is not None
-            if not settings.has_been_member and not is_founder:
+            is_initializing = keyring is not None and keyring.founding is not None
+            if not settings.has_been_member and not is_initializing:
                 raise StoreMissing(settings.data_dir)  # etcd would create an empty store
-            if settings.has_been_member and is_founder:
+            if settings.has_been_member and is_initializing:
                 # If killed during its first start, etcd waits forever for members that it had not
                 # recorded. Nothing has used this store yet, so recreate it.
                 await self._workers.run(self._identity.files.delete_store)
@@ -237,7 +239,7 @@ class ManagerRole:
             return
         response = await self._join_store(settings.peer_url)
         initial = {**response.initial, settings.name: settings.peer_url}
-        self.process.settings = replace(settings, initial=initial)
+        self.process.settings = replace(settings, initial_cluster=initial)
         await self._run_etcd(stack)
         await self._call_with_retries(PROMOTION, PromotionRequest(member_id=response.member_id))
         await self._identity.save_state(replace(self._identity.state, store_joined=True))
@@ -253,7 +255,7 @@ class ManagerRole:
         await identity.save_state(replace(identity.state, store_joined=True, external=True))
         keyring = identity.keyring
         await external.ensure_ownership(
-            is_founder=keyring is not None and keyring.founding is not None
+            is_initializing=keyring is not None and keyring.founding is not None
         )
         stack.push_async_callback(external.election.resign)
 
@@ -344,9 +346,11 @@ class ManagerRole:
             self.process.switch_to_cluster_timing,
         )
         server = PeerServer(self._credentials.get_server_context(), authority.authenticate)
-        server.add_routes([*membership.routes(), *services.routes, *self._factories.exchange])
-        reachability = Reachability(store, self._caller.client, node_id)
-        roles = Roles(store, self._membership, reachability, node_id)
+        server.add_routes(
+            [*membership.routes(), *services.routes, *self._factories.exchange_routes]
+        )
+        reachability = ReachabilityMonitor(store, self._caller.client, node_id)
+        roles = RoleReconciler(store, self._membership, reachability, node_id)
 
         def make_leader_components() -> list[SwarmComponent]:
             return [roles, RootRotation(store), *self._factories.leader(context)]
@@ -365,9 +369,11 @@ class ManagerRole:
         )
         if self._external is None:
             own_port = split_address(self.process.settings.peer_listen)[1] or 0
-            reaper = SilentPeers(own_port, self._members.list, self._workers, lambda: self.is_alone)
-            self.backups = Backups(self._etcd, identity.files.backups_dir, self._workers)
-            supervisor.start([reaper, self.backups])
+            peer_monitor = DeadPeerMonitor(
+                own_port, self._members.list, self._workers, lambda: self.is_alone
+            )
+            self.backups = EtcdBackups(self._etcd, identity.files.backups_dir, self._workers)
+            supervisor.start([peer_monitor, self.backups])
         stack.push_async_callback(server.close)
         await server.listen(listener)
 

@@ -110,7 +110,7 @@ class MemberRole:
     def _start_exchange(self) -> None:
         """Start the server by which this worker exchanges data directly with other nodes."""
         self._exchange_supervisor.start(
-            [ExchangeServer(self._identity, self._credentials, self._factories.exchange)]
+            [ExchangeServer(self._identity, self._credentials, self._factories.exchange_routes)]
         )
 
     def _make_agent_context(self) -> AgentContext:
@@ -118,7 +118,7 @@ class MemberRole:
         return AgentContext(
             node_id=state.node_id,
             caller=self._caller,
-            folder=self._identity.files.worker_dir,
+            directory=self._identity.files.worker_dir,
             address=split_address(state.advertise)[0],
             data_path_addr=state.data_path,
             exchange_addr=get_store_addresses(state)[1],
@@ -137,11 +137,11 @@ class MemberRole:
             workers=self._workers,
         )
         state = self._identity.state
-        forced, self.force_new_cluster = self.force_new_cluster, False
+        force_new_cluster, self.force_new_cluster = self.force_new_cluster, False
         listener, self.listener = self.listener, None
         try:
             listener = listener or bind_listener(state.listen_host, state.listen_port)
-            await manager.run(listener, force_new_cluster=forced)
+            await manager.run(listener, force_new_cluster=force_new_cluster)
         except (SampanError, OSError) as error:
             self.error = error.message if isinstance(error, SampanError) else str(error)
             raise

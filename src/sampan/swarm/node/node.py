@@ -30,7 +30,7 @@ from sampan.swarm.membership import defaults
 from sampan.swarm.membership.addresses import HostInterface, NodeAddresses
 from sampan.swarm.membership.authority import get_cluster
 from sampan.swarm.membership.external_ca import ExternalSigner
-from sampan.swarm.membership.files import NodeFiles
+from sampan.swarm.membership.files import MembershipFiles
 from sampan.swarm.membership.rotation import (
     fetch_external_root,
     update_cluster,
@@ -90,7 +90,7 @@ def merge_forced_settings(request: InitRequest, stored: SwarmSpec) -> SwarmSpec:
 class SwarmNode:
     def __init__(
         self,
-        files: NodeFiles,
+        files: MembershipFiles,
         factories: RoleFactories,
         workers: Workers,
         interfaces: Callable[[], Sequence[HostInterface]],
@@ -165,7 +165,9 @@ class SwarmNode:
             )
             node_addresses = await self._resolve_addresses(request)
             defaults.parse_availability(request.Availability)
-            await check_init(self._factories.external, force_new_cluster=request.ForceNewCluster)
+            await check_init(
+                self._factories.external_etcd, force_new_cluster=request.ForceNewCluster
+            )
             if self._identity is not None:
                 node_id = await self._force_new_cluster(node_addresses)
                 cluster = self.get_cluster()
@@ -302,7 +304,9 @@ class SwarmNode:
     def is_leaderless(self) -> bool:
         """Return whether this is a manager that knows of no leader."""
         is_manager = self._member is not None and self._member.role == "manager"
-        return is_manager and not any(state.leads for state in self.get_manager_states().values())
+        return is_manager and not any(
+            state.is_leader for state in self.get_manager_states().values()
+        )
 
     def get_info(self) -> SwarmInfo:
         """Return the swarm's part of /info, without the cluster.

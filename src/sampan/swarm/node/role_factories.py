@@ -24,7 +24,7 @@ class ManagerContext(Struct, frozen=True):
     node_id: str
     store: Store
     client: PeerClient
-    is_store_silent: Callable[[], bool]  # its etcd doesn't respond
+    is_store_unresponsive: Callable[[], bool]  # its etcd doesn't respond
 
 
 class ManagerServices(Struct, frozen=True):
@@ -39,7 +39,7 @@ class AgentContext(Struct, frozen=True):
 
     node_id: str
     caller: ManagerCaller
-    folder: Path
+    directory: Path
     address: str
     data_path_addr: str
     exchange_addr: str
@@ -57,5 +57,5 @@ class RoleFactories(Struct, frozen=True):
     leader: Callable[[ManagerContext], Sequence[SwarmComponent]]
     agent: Callable[[AgentContext], SwarmComponent]
     leave: Callable[[], Awaitable[None]]
-    exchange: Sequence[PeerRoute] = ()
-    external: ExternalEtcd | None = None
+    exchange_routes: Sequence[PeerRoute] = ()
+    external_etcd: ExternalEtcd | None = None

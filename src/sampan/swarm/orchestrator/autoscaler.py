@@ -13,8 +13,8 @@ from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import get_replicas
 from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES
 from sampan.swarm.orchestrator.scaling import (
-    CPU,
-    REQUESTS,
+    CPU_UNIT,
+    REQUESTS_UNIT,
     Loads,
     Scaling,
     decide_replicas,
@@ -94,8 +94,8 @@ def _collect_loads(scaling: Scaling, tasks: Iterable[Task]) -> Loads:
     """
     running = [task.status for task in tasks if is_serving(task)]
     loads = {
-        CPU: [status.cpu for status in running if status.cpu is not None],
-        REQUESTS: [status.requests for status in running if status.requests is not None],
+        CPU_UNIT: [status.cpu for status in running if status.cpu is not None],
+        REQUESTS_UNIT: [status.requests for status in running if status.requests is not None],
     }
     is_complete = running and all(len(loads[unit]) == len(running) for unit in scaling.targets)
     return loads if is_complete else {}

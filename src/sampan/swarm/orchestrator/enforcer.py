@@ -17,7 +17,7 @@ from sampan.swarm.orchestrator.tasks import (
     sort_by_age,
 )
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
-from sampan.swarm.scheduler.resources import Amounts
+from sampan.swarm.scheduler.resources import ResourceCounts
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 
@@ -48,13 +48,13 @@ class ConstraintEnforcer(Reconciler[str]):
         node = self.tables.find(Node, key)
         if node is None or node.spec.Availability == DRAIN:
             return
-        available = Amounts.from_spec(node.description.resources)
+        available = ResourceCounts.from_spec(node.description.resources)
         # False until the node reports resources.
         has_resources = bool(available.nano_cpus and available.memory_bytes)
         for task in sort_by_age(self.tables.list_node_tasks(key)):
             if not is_desired(task) or not is_on_node(task):
                 continue
-            required = Amounts.from_task(task)
+            required = ResourceCounts.from_task(task)
             if can_run_on(task.spec, node) and (not has_resources or available.covers(required)):
                 available.subtract(required)
             else:

@@ -108,7 +108,7 @@ def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service
 
 
 class RollingUpdate:
-    """One rolling update or rollback. `dirty` holds the slots that it replaces."""
+    """One rolling update or rollback. `dirty_slots` holds the slots that it replaces."""
 
     def __init__(
         self,
@@ -123,7 +123,7 @@ class RollingUpdate:
         A service that is rolling back uses its RollbackConfig instead of its UpdateConfig.
         """
         self.service = service
-        self.dirty: list[Slot] = []
+        self.dirty_slots: list[Slot] = []
         self.task: asyncio.Task[None] | None = None  # the asyncio task that runs this update
         self.stopped = False
         self._store = store
@@ -139,8 +139,8 @@ class RollingUpdate:
         self._group: TaskGroup | None = None
         for slot in slots:
             if is_slot_dirty(service, slot, self._store.tables) or self._adopt(slot):
-                self.dirty.append(slot)
-        self._has_only_moves = all(map(self._is_move_only, self.dirty))
+                self.dirty_slots.append(slot)
+        self._has_only_moves = all(map(self._is_move_only, self.dirty_slots))
 
     def is_for(self, service: Service) -> bool:
         """Return whether this update is for the service's current spec and direction."""
@@ -172,9 +172,9 @@ class RollingUpdate:
         The final monitor period is skipped if the failure action is `continue`.
         """
         async with TaskGroup() as self._group:
-            slots = iter(self.dirty)
+            slots = iter(self.dirty_slots)
             async with TaskGroup() as workers:
-                for _ in range(self._policy.parallelism or len(self.dirty)):
+                for _ in range(self._policy.parallelism or len(self.dirty_slots)):
                     workers.create_task(self._run_worker(slots))
             if not self.stopped and self._policy.failure_action != FailureAction.CONTINUE:
                 await self._clock.sleep(self._monitor_ns)
@@ -239,7 +239,7 @@ class RollingUpdate:
         ):
             return
         self._failed.add(task.id)
-        if self.stopped or len(self._failed) / len(self.dirty) <= policy.max_failure_ratio:
+        if self.stopped or len(self._failed) / len(self.dirty_slots) <= policy.max_failure_ratio:
             return
         self.stopped = True
         # A failed move is unrelated to the spec, so a rollback would not help.

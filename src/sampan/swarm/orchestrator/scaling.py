@@ -20,8 +20,8 @@ TOLERANCE = 0.1
 STABILIZATION_NS = 30 * NANOS  # after a change, until the new tasks have their share of the load
 
 # the units of loads
-CPU = "% of one CPU"
-REQUESTS = " connections/s"
+CPU_UNIT = "% of one CPU"
+REQUESTS_UNIT = " connections/s"
 
 Loads = Mapping[str, Sequence[int]]  # the loads of the running tasks, by unit
 
@@ -33,20 +33,20 @@ class Scaling(Struct, frozen=True):
     per second). 0 disables a target. `cooldown_ns` applies only to scaling down.
     """
 
-    least: int
-    most: int
+    min_replicas: int
+    max_replicas: int
     cpu: int
-    calm_ns: int
+    cooldown_ns: int
     requests: int = 0
     has_cpu_limit: bool = False
 
     def clamp(self, count: int) -> int:
-        return min(max(count, self.least), self.most)
+        return min(max(count, self.min_replicas), self.max_replicas)
 
     @property
     def targets(self) -> dict[str, int]:
         """Return the target load of one task by unit, omitting disabled targets."""
-        targets = {CPU: self.cpu, REQUESTS: self.requests}
+        targets = {CPU_UNIT: self.cpu, REQUESTS_UNIT: self.requests}
         return {unit: target for unit, target in targets.items() if target}
 
 
@@ -67,7 +67,7 @@ def compute_replicas(scaling: Scaling, count: int, loads: Loads) -> tuple[int, s
 
 def describe_load(scaling: Scaling, unit: str, loads: Sequence[int]) -> str:
     """Format the mean load and the target, as in "80% of one CPU per task, target 50"."""
-    unit_label = "% of the CPU limit" if unit == CPU and scaling.has_cpu_limit else unit
+    unit_label = "% of the CPU limit" if unit == CPU_UNIT and scaling.has_cpu_limit else unit
     return f"{sum(loads) / len(loads):.0f}{unit_label} per task, target {scaling.targets[unit]}"
 
 
@@ -82,7 +82,9 @@ def decide_replicas(
     """
     bounded = scaling.clamp(count)
     if bounded != count:
-        reason = f"the replica count must be between {scaling.least} and {scaling.most}"
+        reason = (
+            f"the replica count must be between {scaling.min_replicas} and {scaling.max_replicas}"
+        )
         return bounded, _make_change_status(count, bounded, reason, now_ns)
     if not loads or is_recent(status.changed_ns, STABILIZATION_NS, now_ns):
         return count, status
@@ -95,8 +97,10 @@ def decide_replicas(
     since_ns = (
         now_ns if is_in_future(status.low_since_ns, now_ns) else status.low_since_ns or now_ns
     )
-    if now_ns >= since_ns + scaling.calm_ns:
-        reason = f"fewer replicas would have been enough for {scaling.calm_ns // NANOS} s; {reason}"
+    if now_ns >= since_ns + scaling.cooldown_ns:
+        reason = (
+            f"fewer replicas would have been enough for {scaling.cooldown_ns // NANOS} s; {reason}"
+        )
         return peak, _make_change_status(count, peak, reason, now_ns)
     return count, replace(status, low_since_ns=since_ns, peak=peak)
 

@@ -14,7 +14,7 @@ from sampan.swarm.model import JobStatus, Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_job_counts, get_mode
 from sampan.swarm.orchestrator.tasks import has_task_terminated, is_desired, is_unusable
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
-from sampan.swarm.service_labels import REPLACE, WAIT, find_schedule, get_overlap
+from sampan.swarm.service_labels import OVERLAP_REPLACE, OVERLAP_WAIT, find_schedule, get_overlap
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 
@@ -51,8 +51,8 @@ class ScheduledJobs(Reconciler[str]):
             self.enqueue_at(key, due_ns or now_ns + CLOCK_CHECK_NS)
             return []
         overlap = get_overlap(service.spec)
-        if overlap != REPLACE and self._is_running(service, job):
-            if overlap == WAIT:
+        if overlap != OVERLAP_REPLACE and self._is_running(service, job):
+            if overlap == OVERLAP_WAIT:
                 self.enqueue_after(key, CLOCK_CHECK_NS)  # a task may also be lost with its node
                 return []
             skipped = replace(job, considered_ns=now_ns, skipped_ns=due_ns)

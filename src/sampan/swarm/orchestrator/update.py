@@ -130,9 +130,9 @@ class Updates:
         """
         service_id = rolling.service.id
         try:
-            if rolling.dirty:
+            if rolling.dirty_slots:
                 await rolling.record_status(mark_started)
-            if not rolling.dirty or await rolling.run():
+            if not rolling.dirty_slots or await rolling.run():
                 await rolling.record_status(mark_finished)
         except SampanError as error:
             # The status is still in progress, so the next reconciliation restarts the update.
@@ -149,7 +149,7 @@ class Updates:
         slots.
         """
         service = self._store.tables.find(Service, rolling.service.id)
-        if service is None or rolling.stopped or not rolling.dirty:
+        if service is None or rolling.stopped or not rolling.dirty_slots:
             return
         slots: dict[SlotKey, Slot] = {}
         for task in self._store.tables.list_service_tasks(service.id):

@@ -88,17 +88,17 @@ class PeerClient:
         try:
             async with (
                 asyncio.timeout(timeout_s or method.timeout_s),
-                self.request(address, method.verb, method.path, request_body) as response,
+                self.request(address, method.http_method, method.path, request_body) as response,
             ):
                 content = await response.read()
         except TimeoutError as error:
             raise NodeUnreachable(address, describe_failure(error)) from error
         if response.status != 200:
             raise error_codec.decode(content)
-        if method.reply is bytes:
+        if method.reply_type is bytes:
             return cast("Reply", content)
         try:
-            return msgspec.json.decode(content, type=method.reply)
+            return msgspec.json.decode(content, type=method.reply_type)
         except msgspec.DecodeError as error:
             raise NodeUnreachable(address, f"unexpected response: {error}") from error
 

@@ -47,12 +47,12 @@ def decode(body: bytes) -> SampanError:
     NoQuorum and OutOfDate get their default messages.
     """
     try:
-        fault = msgspec.json.decode(body, type=PeerErrorBody)
+        reported = msgspec.json.decode(body, type=PeerErrorBody)
     except msgspec.DecodeError:
         return Internal("the response is not from a Sampan node: check the address and the port")
-    error_class, _ = _KINDS.get(fault.kind, _KINDS["Internal"])
+    error_class, _ = _KINDS.get(reported.kind, _KINDS["Internal"])
     if error_class is NoQuorum:
         return NoQuorum()
     if error_class is OutOfDate:
         return OutOfDate()
-    return error_class(fault.message)
+    return error_class(reported.message)

@@ -27,11 +27,11 @@ class PeerMethod(Struct, Generic[RequestBody, Reply], frozen=True):
     """
 
     path: str
-    question: type[RequestBody]
-    reply: type[Reply]
+    request_type: type[RequestBody]
+    reply_type: type[Reply]
     roles: frozenset[str] = MEMBERS
     timeout_s: float = 10
-    verb: str = "POST"
+    http_method: str = "POST"
 
     def route(
         self,
@@ -54,8 +54,8 @@ class PeerMethod(Struct, Generic[RequestBody, Reply], frozen=True):
 
         async def handle(call: PeerCall) -> web.StreamResponse:
             request_body = (
-                None if self.question is NoneType else await call.read_body(self.question)
+                None if self.request_type is NoneType else await call.read_body(self.request_type)
             )
             return call.respond(await handler(call, cast("RequestBody", request_body)))
 
-        return PeerRoute(self.verb, self.path, self.roles, handle)
+        return PeerRoute(self.http_method, self.path, self.roles, handle)

@@ -107,9 +107,9 @@ class PeerRoute(Struct, frozen=True):
 class PeerServer:
     """The HTTPS server for other nodes. Add routes before `listen`."""
 
-    def __init__(self, tls: ssl.SSLContext, admit: MembershipCheck) -> None:
+    def __init__(self, tls: ssl.SSLContext, check_membership: MembershipCheck) -> None:
         self._tls = tls
-        self._admit = admit
+        self._check_membership = check_membership
         self._app = web.Application(client_max_size=MAX_BODY_BYTES)
         self._runner: web.AppRunner | None = None
         self._listener: socket.socket | None = None
@@ -187,7 +187,9 @@ class PeerServer:
         A non-member gets None on an ANYONE route, and Unauthenticated on any other. Raises Denied
         if the caller's role is not allowed.
         """
-        identity = None if certificate is None else self._admit(read_identity(certificate))
+        identity = (
+            None if certificate is None else self._check_membership(read_identity(certificate))
+        )
         if not route.roles:
             return identity
         if identity is None:

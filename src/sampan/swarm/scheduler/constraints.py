@@ -25,12 +25,12 @@ _GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 class Constraint(Struct, frozen=True):
     key: str
-    equal: bool
+    is_equality: bool
     value: str
 
     def is_met_by(self, actual: str) -> bool:
         """Return whether `actual` satisfies the comparison, ignoring case."""
-        return (self.value.casefold() == actual.casefold()) == self.equal
+        return (self.value.casefold() == actual.casefold()) == self.is_equality
 
 
 def parse(expressions: Iterable[str]) -> list[Constraint]:
@@ -91,7 +91,7 @@ def _is_address_allowed(constraint: Constraint, actual: str) -> bool:
         inside = ip_address(actual) in ip_network(constraint.value, strict=False)
     except ValueError:
         return False
-    return inside == constraint.equal
+    return inside == constraint.is_equality
 
 
 def has_platform(platforms: Sequence[PlatformSpec], node: Node) -> bool:

@@ -16,7 +16,7 @@ from sampan.swarm.orchestrator.policies import get_placement
 from sampan.swarm.orchestrator.tasks import is_available
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.scheduler.nodeset import NodeInfo, list_fixed_host_ports
-from sampan.swarm.scheduler.resources import Amounts
+from sampan.swarm.scheduler.resources import ResourceCounts
 from sampan.swarm.store.tables import Tables
 
 NO_SUITABLE_NODE = "no suitable node"
@@ -29,11 +29,11 @@ class FilterPipeline:
 
     def __init__(self, task: Task, tables: Tables) -> None:
         self._filters = list(_list_filters(task, tables))
-        self.checks = 0
+        self.check_count = 0
 
     def fits(self, info: NodeInfo) -> bool:
-        """Return whether the node passes all filters, and count the call in `checks`."""
-        self.checks += 1
+        """Return whether the node passes all filters, and count the call in `check_count`."""
+        self.check_count += 1
         return not self._find_reason(info)
 
     def explain(self, infos: Iterable[NodeInfo]) -> str:
@@ -68,7 +68,7 @@ def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
         if (network := tables.find(Network, attachment.network_id))
     ]
     yield "{} not available for new tasks", lambda info: is_available(info.node)
-    if (amounts := Amounts.from_task(task)) != Amounts():
+    if (amounts := ResourceCounts.from_task(task)) != ResourceCounts():
         yield "insufficient resources on {}", lambda info: info.free.covers(amounts)
     if plugins := set(_list_required_plugins(task, networks)):
         yield "missing plugin on {}", lambda info: _has_plugins(info, plugins)

@@ -16,7 +16,7 @@ from sampan.lib.units import NANOS
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import HOST, get_protocol
 from sampan.swarm.orchestrator.tasks import is_desired, is_on_node
-from sampan.swarm.scheduler.resources import Amounts, NamedResourceKey, list_named_resources
+from sampan.swarm.scheduler.resources import NamedResourceKey, ResourceCounts, list_named_resources
 
 FAILURE_WINDOW_NS = 300 * NANOS
 FAILURE_THRESHOLD = 5
@@ -48,9 +48,9 @@ class NodeInfo:
     def __init__(self, node: Node) -> None:
         self.node = node
         self.tasks: dict[str, Task] = {}
-        self.active = 0
+        self.active_count = 0
         self.by_service: Counter[str] = Counter()
-        self.free = Amounts.from_spec(node.description.resources)
+        self.free = ResourceCounts.from_spec(node.description.resources)
         self.ports: Counter[HostPort] = Counter()
         self.named_resources: set[NamedResourceKey] = set()
         self.failures: dict[ServiceVersion, list[int]] = {}
@@ -58,9 +58,9 @@ class NodeInfo:
     def refresh(self, node: Node) -> None:
         """Update the node object and its free resources, keeping its tasks."""
         if node.description.resources != self.node.description.resources:
-            self.free = Amounts.from_spec(node.description.resources)
+            self.free = ResourceCounts.from_spec(node.description.resources)
             for task in self.tasks.values():
-                self.free.subtract(Amounts.from_task(task))
+                self.free.subtract(ResourceCounts.from_task(task))
         self.node = node
 
     def put(self, task: Task) -> None:
@@ -78,11 +78,11 @@ class NodeInfo:
 
     def _count_task(self, task: Task, delta: int) -> None:
         """Count (`delta` 1) or uncount (-1) the task's resources, ports and, if desired, load."""
-        self.free.subtract(Amounts.from_task(task), delta)
+        self.free.subtract(ResourceCounts.from_task(task), delta)
         for port in list_fixed_host_ports(task):
             _adjust_count(self.ports, port, delta)
         if is_desired(task):
-            self.active += delta
+            self.active_count += delta
             _adjust_count(self.by_service, task.service_id, delta)
 
     def record_failure(self, version: ServiceVersion, time_ns: int) -> None:
@@ -133,7 +133,7 @@ class NodeSet:
         info = self._infos.pop(node_id, None)
         if info is None:
             return
-        self._remove_from_index(self._by_load, info.active, node_id)
+        self._remove_from_index(self._by_load, info.active_count, node_id)
         for service_id in info.by_service:
             self._remove_from_index(self._by_service, service_id, node_id)
         for version in info.failures:
@@ -143,7 +143,7 @@ class NodeSet:
         """Add or replace the task on its node; do nothing if the node is unknown."""
         info = self._infos.get(task.node_id)
         if info is not None:
-            previous_load = info.active
+            previous_load = info.active_count
             info.put(task)
             self._reindex(info, previous_load, task.service_id)
 
@@ -151,7 +151,7 @@ class NodeSet:
         """Remove the task from its node; do nothing if either is unknown."""
         info = self._infos.get(task.node_id)
         if info is not None:
-            previous_load = info.active
+            previous_load = info.active_count
             info.drop(task.id)
             self._reindex(info, previous_load, task.service_id)
 
@@ -178,9 +178,9 @@ class NodeSet:
     def _reindex(self, info: NodeInfo, previous_load: int, service_id: str) -> None:
         """Update the node's entries in the indexes by load and by service."""
         node_id = info.node.id
-        if info.active != previous_load:
+        if info.active_count != previous_load:
             self._remove_from_index(self._by_load, previous_load, node_id)
-            self._by_load.setdefault(info.active, {})[node_id] = info
+            self._by_load.setdefault(info.active_count, {})[node_id] = info
         if service_id in info.by_service:
             self._by_service.setdefault(service_id, {})[node_id] = info
         else:

@@ -15,12 +15,12 @@ from sampan.wire.services import DiscreteResource, GenericResource, NamedResourc
 NamedResourceKey = tuple[str, str]  # kind and name
 
 
-class Amounts(Struct):
+class ResourceCounts(Struct):
     """The resources that a node has free, or that a task reserves."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
-    kinds: dict[str, int] = field(default_factory=dict)
+    generic_counts: dict[str, int] = field(default_factory=dict)
 
     @classmethod
     def from_spec(cls, spec: ResourceAmounts | None) -> Self:
@@ -46,15 +46,18 @@ class Amounts(Struct):
         return (
             (not requested.nano_cpus or requested.nano_cpus <= self.nano_cpus)
             and (not requested.memory_bytes or requested.memory_bytes <= self.memory_bytes)
-            and all(count <= self.kinds.get(kind, 0) for kind, count in requested.kinds.items())
+            and all(
+                count <= self.generic_counts.get(kind, 0)
+                for kind, count in requested.generic_counts.items()
+            )
         )
 
     def subtract(self, requested: Self, times: int = 1) -> None:
         """Subtract the requested resources in place; with `times` -1, add them back."""
         self.nano_cpus -= times * requested.nano_cpus
         self.memory_bytes -= times * requested.memory_bytes
-        for kind, count in requested.kinds.items():
-            self.kinds[kind] = self.kinds.get(kind, 0) - times * count
+        for kind, count in requested.generic_counts.items():
+            self.generic_counts[kind] = self.generic_counts.get(kind, 0) - times * count
 
 
 def list_named_resources(resources: Iterable[GenericResource] | None) -> list[NamedResourceKey]:

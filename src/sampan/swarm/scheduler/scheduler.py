@@ -18,7 +18,7 @@ from sampan.swarm.orchestrator.tasks import advance_task, affects_placement, is_
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, ServiceVersion
-from sampan.swarm.scheduler.resources import Amounts, assign_resources, list_named_resources
+from sampan.swarm.scheduler.resources import ResourceCounts, assign_resources, list_named_resources
 from sampan.swarm.scheduler.strategies import make_node_picker
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
@@ -38,7 +38,7 @@ class Scheduler(Reconciler[SchedulingKey]):
         self._nodes = NodeSet()
         self._waiting: dict[SchedulingKey, dict[str, None]] = {}
         self._last_attempt_ns: dict[SchedulingKey, int] = {}
-        self.checks = 0  # number of nodes checked, for performance measurements
+        self.check_count = 0  # number of nodes checked, for performance measurements
 
     def list_initial_keys(self) -> Iterable[SchedulingKey]:
         """Rebuild the view of the nodes from the store, and return the keys of pending tasks."""
@@ -159,19 +159,20 @@ class Scheduler(Reconciler[SchedulingKey]):
         reason = ""
         for task in tasks:
             location = self._find_volume_location(task)
-            if location and location.why:
-                yield self._plan_waiting(task, location.why)
+            if location and location.unavailable_reason:
+                yield self._plan_waiting(task, location.unavailable_reason)
                 continue
             info = self._nodes.find(location.node_id) if location else None
             if info is None or not pipeline.fits(info):
-                is_bound = location is not None and bool(location.mark)  # pinned to the copy's node
+                # Pinned to the copy's node.
+                is_bound = location is not None and bool(location.copy_id)
                 info = None if reason or is_bound else picker.pick(pipeline.fits)
             if info is not None:
                 yield [Update(self._assign(task, info, ASSIGNED_MESSAGE))]
                 continue
             reason = reason or pipeline.explain(self._nodes.all())
             yield self._plan_waiting(task, reason)
-        self.checks += pipeline.checks
+        self.check_count += pipeline.check_count
 
     def _find_volume_location(self, task: Task) -> VolumeLocation | None:
         """Return the node of the task's moving volumes, or why they are unavailable.
@@ -181,10 +182,10 @@ class Scheduler(Reconciler[SchedulingKey]):
         """
         for name, mode in map_moving_volumes(task).items():
             location = locate_volume(self.tables, task, name, mode)
-            if location.why or location.node_id:
+            if location.unavailable_reason or location.node_id:
                 return (
                     location
-                    if location.why or not _is_predecessor_moving(task, self.tables)
+                    if location.unavailable_reason or not _is_predecessor_moving(task, self.tables)
                     else None
                 )
         return None
@@ -204,7 +205,7 @@ class Scheduler(Reconciler[SchedulingKey]):
 
     def _assign(self, task: Task, info: NodeInfo, message: str) -> Task:
         """Return the task as assigned to the node, and reserve its resources there."""
-        requested = Amounts.from_task(task).kinds
+        requested = ResourceCounts.from_task(task).generic_counts
         available = list_named_resources(info.node.description.resources.GenericResources)
         assigned = replace(
             advance_task(task, TaskState.ASSIGNED, self.clock.now_ns(), message),

@@ -51,7 +51,7 @@ class _Heap:
         """Return the node's sort key: failures, the service's tasks, all tasks (plus `extra`)."""
         penalty = info.compute_penalty(self._version, self._now_ns)
         service_tasks = info.by_service[self._version[0]]
-        return penalty, service_tasks + extra, info.active + extra, info.node.id
+        return penalty, service_tasks + extra, info.active_count + extra, info.node.id
 
 
 class LeastLoadedPicker:

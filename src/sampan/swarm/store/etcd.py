@@ -89,7 +89,7 @@ class EtcdStore:
             client, cipher, self._watchers, prefix, is_local_member=is_local_member
         )
         self._idempotency_keys = IdempotencyKeys(client, writer, prefix)
-        self._freshness = RevisionReader(client, prefix)
+        self._revision_reader = RevisionReader(client, prefix)
         self._client = client
         self._describe_outage = describe_outage
 
@@ -115,7 +115,7 @@ class EtcdStore:
         """Wait up to 2 s until the replica has all confirmed changes; give up silently."""
         with suppress(NoQuorum):
             await self._wait_for_revision(
-                await self._freshness.fetch_revision(), CATCH_UP_TIMEOUT_S
+                await self._revision_reader.fetch_revision(), CATCH_UP_TIMEOUT_S
             )
 
     def watch(self) -> AbstractContextManager[AsyncIterator[StoreCommit]]:

@@ -131,7 +131,9 @@ class IdempotencyKeys:
         key changed for another reason and the transaction must be resent.
         """
         if key.revision is None:
-            key_range = await self._client.call("/v3/kv/range", _make_key(key), timeout_s=timeout_s)
+            key_range = await self._client.call(
+                "/v3/kv/range", _make_key_selector(key), timeout_s=timeout_s
+            )
             key.revision = _parse_key_state(key_range)[0]
         response = await self._client.call(
             "/v3/kv/txn", _make_request(key, txn_id, transaction), timeout_s=timeout_s
@@ -150,7 +152,7 @@ class IdempotencyKeys:
         return TxnConflict()
 
 
-def _make_key(key: _IdempotencyKey) -> EtcdJson:
+def _make_key_selector(key: _IdempotencyKey) -> EtcdJson:
     return {"key": encode_base64(key.key)}
 
 
@@ -166,10 +168,10 @@ def _make_request(key: _IdempotencyKey, txn_id: str, transaction: Transaction) -
 
     If a comparison fails, the request reads the key instead.
     """
-    unchanged = {**_make_key(key), "target": "MOD", "mod_revision": str(key.revision)}
-    put_txn_id = {"request_put": {**_make_key(key), "value": encode_base64(txn_id)}}
+    unchanged = {**_make_key_selector(key), "target": "MOD", "mod_revision": str(key.revision)}
+    put_txn_id = {"request_put": {**_make_key_selector(key), "value": encode_base64(txn_id)}}
     return {
         "compare": [unchanged, *transaction.compare],
         "success": [put_txn_id, *transaction.success],
-        "failure": [{"request_range": _make_key(key)}],
+        "failure": [{"request_range": _make_key_selector(key)}],
     }

@@ -55,9 +55,9 @@ _VARINT_KINDS = frozenset({_Kind.INTEGER, _Kind.BOOLEAN})
 class _FieldSpec(Struct, frozen=True):
     number: int
     kind: _Kind
-    of: type[Message] | None = None
+    message_type: type[Message] | None = None
     repeated: bool = False
-    mapped: bool = False  # map<string, kind>
+    is_map: bool = False  # map<string, kind>
 
 
 # These return Any because the result is assigned as the default of a field of another type.
@@ -111,17 +111,17 @@ def messages(number: int, message_type: type[Message]) -> Any:
 
 def text_map(number: int) -> Any:
     """Declare a map from strings to strings with this protobuf field number."""
-    return _declare_collection(_FieldSpec(number, _Kind.TEXT, mapped=True), dict)
+    return _declare_collection(_FieldSpec(number, _Kind.TEXT, is_map=True), dict)
 
 
 def data_map(number: int) -> Any:
     """Declare a map from strings to bytes with this protobuf field number."""
-    return _declare_collection(_FieldSpec(number, _Kind.BYTES, mapped=True), dict)
+    return _declare_collection(_FieldSpec(number, _Kind.BYTES, is_map=True), dict)
 
 
 def message_map(number: int, message_type: type[Message]) -> Any:
     """Declare a map from strings to `message_type`, with this protobuf field number."""
-    return _declare_collection(_FieldSpec(number, _Kind.MESSAGE, message_type, mapped=True), dict)
+    return _declare_collection(_FieldSpec(number, _Kind.MESSAGE, message_type, is_map=True), dict)
 
 
 _FIELD_TABLES: dict[type[Message], dict[int, tuple[str, _FieldSpec]]] = {}
@@ -147,7 +147,7 @@ def encode(value: Message) -> bytes:
         if spec.repeated:
             for item in field_value:
                 _write(out, spec.number, spec.kind, item)
-        elif spec.mapped:
+        elif spec.is_map:
             for key, item in field_value.items():
                 entry = bytearray()
                 _write(entry, 1, _Kind.TEXT, key)
@@ -214,7 +214,7 @@ def _decode(kind: type[M], source: memoryview, depth: int) -> M:
         if declared is None:
             continue
         name, spec = declared
-        if spec.mapped:
+        if spec.is_map:
             entry = _decode_entry(spec, raw, depth)
             getattr(result, name).update(entry)
         elif spec.repeated:
@@ -249,8 +249,8 @@ _MAP_KEY_FIELD = _FieldSpec(1, _Kind.TEXT)
 
 def _make_default(spec: _FieldSpec) -> Any:
     """Return the value of a map entry that has none: an empty message, "" or b""."""
-    if spec.of is not None:
-        return spec.of()
+    if spec.message_type is not None:
+        return spec.message_type()
     return "" if spec.kind is _Kind.TEXT else b""
 
 
@@ -268,8 +268,8 @@ def _decode_value(spec: _FieldSpec, raw: int | memoryview, depth: int) -> Any:
         return raw - (1 << 64) if raw >> 63 else raw
     if spec.kind is _Kind.TEXT:
         return str(raw, "utf-8", "surrogateescape")
-    if spec.of is not None:
-        return _decode(spec.of, raw, depth + 1)
+    if spec.message_type is not None:
+        return _decode(spec.message_type, raw, depth + 1)
     return bytes(raw)
 
 

@@ -132,7 +132,7 @@ def _check_dump(text: str) -> str:
     if text.lower().startswith("sqlite:"):
         return f"sqlite:{text[7:].strip()}"
     if text.isalnum() and find_closest_match(
-        text, [*KNOWN_LABELS[BACKUP_DUMP].words, "sqlite"], 0.8
+        text, [*KNOWN_LABELS[BACKUP_DUMP].choices, "sqlite"], 0.8
     ):
         raise ValueError(text)
     return text
@@ -146,11 +146,11 @@ class KnownLabel(LightRecord, frozen=True):
     `is_strict`, a mistake is an error instead of a warning.
     """
 
-    places: tuple[str, ...]
-    words: tuple[str, ...] = ()
-    tidy: Callable[[str], str] | None = None
-    form: str = ""
-    restricts: bool = False
+    object_types: tuple[str, ...]
+    choices: tuple[str, ...] = ()
+    normalize: Callable[[str], str] | None = None
+    syntax: str = ""
+    restricts_access: bool = False
     is_strict: bool = False
 
 
@@ -160,7 +160,7 @@ _CONTAINER_DURATION = KnownLabel(
 # swarm/service_labels.py rejects invalid values of a service's labels.
 _NUMBER = KnownLabel((SERVICE,), (), str, "a whole number")
 _PORTS = KnownLabel((SERVICE,), (), str, "comma-separated target ports")
-_SERVICE_DURATION = KnownLabel((SERVICE,), (), normalize_duration, _CONTAINER_DURATION.form)
+_SERVICE_DURATION = KnownLabel((SERVICE,), (), normalize_duration, _CONTAINER_DURATION.syntax)
 KNOWN_LABELS: Mapping[str, KnownLabel] = {
     HEALTH_ON_FAILURE: KnownLabel((CONTAINER, TASK), HEALTH_ACTIONS),
     UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), _check_pattern, "/REGEX/"),
@@ -172,8 +172,8 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     f"{UPDATE_SETTING}snapshot": KnownLabel((CONTAINER,), ("auto", *BOOLEAN_VALUES)),
     **{UPDATE_SETTING + key: _CONTAINER_DURATION for key in ("drain", "timeout", "monitor")},
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), BOOLEAN_VALUES),
-    SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts=True),
-    MISPLACED: KnownLabel((CONTAINER,), tidy=str),
+    SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts_access=True),
+    MISPLACED: KnownLabel((CONTAINER,), normalize=str),
     DOMAIN: KnownLabel((CONTAINER,), (), normalize_domains, DOMAIN_SYNTAX, is_strict=True),
     DOMAIN_CHECK: KnownLabel((CONTAINER,), ("false",), _check_path, "a path such as /healthz"),
     DOMAIN_KEEPALIVE: KnownLabel((CONTAINER,), BOOLEAN_VALUES),
@@ -181,7 +181,9 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     DOMAIN_REDIRECT: KnownLabel(
         (CONTAINER,), (), normalize_hostnames, NAMES_SYNTAX, is_strict=True
     ),
-    DOMAIN_LOGIN: KnownLabel((CONTAINER,), (), normalize_login, LOGIN_SYNTAX, restricts=True),
+    DOMAIN_LOGIN: KnownLabel(
+        (CONTAINER,), (), normalize_login, LOGIN_SYNTAX, restricts_access=True
+    ),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), BOOLEAN_VALUES),
     BACKUP: KnownLabel((CONTAINER, VOLUME), BOOLEAN_VALUES),
     BACKUP_DUMP: KnownLabel(
@@ -194,7 +196,7 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
         (CONTAINER,), (), _normalize_paths, "comma-separated absolute paths"
     ),
     BACKUP_TEST: KnownLabel((CONTAINER,), BOOLEAN_VALUES),
-    BACKUP_RESTORE_TEST: KnownLabel((CONTAINER, VOLUME, NETWORK), tidy=str),
+    BACKUP_RESTORE_TEST: KnownLabel((CONTAINER, VOLUME, NETWORK), normalize=str),
     **{f"{PREFIX}scale.{key}": _NUMBER for key in ("min", "max", "requests")},
     f"{PREFIX}scale.cpu": KnownLabel((SERVICE,), (), str, "a percentage such as 70%"),
     f"{PREFIX}scale.calm": _SERVICE_DURATION,
@@ -209,7 +211,7 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     f"{PREFIX}schedule.overlap": KnownLabel((SERVICE,), ("skip", "wait", "replace")),
     f"{PREFIX}on-update": KnownLabel(("secret", "config"), (), str, "a signal, restart or nothing"),
     f"{PREFIX}send-volumes": KnownLabel(("node",), BOOLEAN_VALUES),
-    f"{PREFIX}stand-in": KnownLabel(("image", CONTAINER), tidy=str),
+    f"{PREFIX}stand-in": KnownLabel(("image", CONTAINER), normalize=str),
 }
 
 
@@ -241,10 +243,10 @@ def _normalize_value(label: KnownLabel, text: str) -> str | None:
     "true".
     """
     for word in (normalize_word(text), _SYNONYMS.get(normalize_word(text))):
-        if word in label.words:
+        if word in label.choices:
             return word
     try:
-        return label.tidy(text.strip()) if label.tidy else None
+        return label.normalize(text.strip()) if label.normalize else None
     except ValueError:
         return None
 
@@ -263,7 +265,7 @@ def check_labels(labels: Mapping[str, str] | None, object_type: str) -> list[str
             problem := _describe_problem(key, text, intended_key, object_type)
         ):
             if intended_key and (
-                KNOWN_LABELS[intended_key].restricts
+                KNOWN_LABELS[intended_key].restricts_access
                 or (KNOWN_LABELS[intended_key].is_strict and intended_key == normalize_word(key))
             ):
                 raise InvalidArgument(f"label {problem}")
@@ -325,7 +327,7 @@ def find_access_label(key: str) -> str:
     Tolerates different punctuation, typos, and a value included in the key.
     """
     if normalize_word(key) in KNOWN_LABELS:
-        return normalize_word(key) if KNOWN_LABELS[normalize_word(key)].restricts else ""
+        return normalize_word(key) if KNOWN_LABELS[normalize_word(key)].restricts_access else ""
     letters = "".join(filter(str.isalpha, _strip_value(key).lower()))
     if ("sam" not in letters and "pan" not in letters) or key.startswith(COMPOSE_PREFIX):
         return ""
@@ -361,7 +363,7 @@ def find_misplaced_access_label(
     for entry in env or ():
         key, _, text = entry.partition("=")
         # SAMPAN_SOCKET may be a path.
-        is_label = _SAMPAN_KEY_PATTERN.match(key) or text in KNOWN_LABELS[access_label].words
+        is_label = _SAMPAN_KEY_PATTERN.match(key) or text in KNOWN_LABELS[access_label].choices
         if is_label and find_access_label(key) == access_label:
             return "the environment"
     return "the annotations" if access_label in map(find_access_label, annotations or ()) else ""
@@ -400,17 +402,17 @@ def _describe_problem(key: str, text: str, intended_key: str, object_type: str) 
             f": did you mean {intended_key}?" if intended_key else ""
         )
     label = KNOWN_LABELS[intended_key]
-    if object_type not in label.places:
+    if object_type not in label.object_types:
         hint = (
-            " (--label; in a stack file under deploy: labels:)" if SERVICE in label.places else ""
+            " (--label; in a stack file under deploy: labels:)"
+            if SERVICE in label.object_types
+            else ""
         )
-        return (
-            f"{key} has no effect on a {object_type}: set it on a {' or '.join(label.places)}{hint}"
-        )
-    if _normalize_value(label, text) is not None or label.places == (SERVICE,):
+        return f"{key} has no effect on a {object_type}: set it on a {' or '.join(label.object_types)}{hint}"
+    if _normalize_value(label, text) is not None or label.object_types == (SERVICE,):
         return ""
-    suggestion = find_closest_match(text, label.words)
-    choices = ", ".join(filter(None, [*label.words, label.form]))
+    suggestion = find_closest_match(text, label.choices)
+    choices = ", ".join(filter(None, [*label.choices, label.syntax]))
     return f"{key}={text} is invalid: " + (
         f"did you mean {suggestion}?" if suggestion else f"use {choices}"
     )
@@ -436,7 +438,8 @@ def drop_inherited(labels: Mapping[str, str], image_labels: Mapping[str, str]) -
     retained |= {
         key
         for key in labels
-        if normalize_word(key) in KNOWN_LABELS and KNOWN_LABELS[normalize_word(key)].restricts
+        if normalize_word(key) in KNOWN_LABELS
+        and KNOWN_LABELS[normalize_word(key)].restricts_access
     }
     return {key: text for key, text in labels.items() if key in retained}
 
@@ -453,5 +456,5 @@ def list_ignored_image_labels(
         for key in read_labels(image_labels)
         if key in KNOWN_LABELS
         and key not in container_labels
-        and "image" not in KNOWN_LABELS[key].places
+        and "image" not in KNOWN_LABELS[key].object_types
     ]

@@ -72,9 +72,9 @@ def format_request_totals(count: int, errors: int, mean_ms: float) -> str:
     return f"{count:,} {noun}, {share} with 5xx, {format_milliseconds(mean_ms)} on average"
 
 
-def format_resolved_prefix(what: str, time_s: float) -> str:
+def format_resolved_prefix(verb_phrase: str, time_s: float) -> str:
     """Return "Resolved since 03:12, when it VERB_PHRASE:" for a resolved problem."""
-    return f"Resolved {format_local_time(time_s, 'since')}, when it {what}:"
+    return f"Resolved {format_local_time(time_s, 'since')}, when it {verb_phrase}:"
 
 
 def format_problem_count(count: int) -> str:
@@ -87,14 +87,14 @@ def format_open_since(since_s: float, time_s: float) -> str:
     return f" (open {format_local_time(since_s, 'since')})" * (time_s > since_s + 60)
 
 
-def format_resolution_suffix(what: str, time_s: float) -> str:
+def format_resolution_suffix(verb_phrase: str, time_s: float) -> str:
     """Return "; it VERB_PHRASE at 03:12", which says how and when a problem ended."""
-    return f"; it {what} {format_local_time(time_s)}"
+    return f"; it {verb_phrase} {format_local_time(time_s)}"
 
 
-def format_fact_sentence(what: str, time_s: float, detail: str, context: str = "") -> str:
+def format_fact_sentence(verb_phrase: str, time_s: float, detail: str, context: str = "") -> str:
     """Return a fact's sentence without its subject: "VERB_PHRASE at 03:12DETAIL[; CONTEXT]"."""
-    return f"{what} {format_local_time(time_s)}{detail}" + (context and f"; {context}")
+    return f"{verb_phrase} {format_local_time(time_s)}{detail}" + (context and f"; {context}")
 
 
 def format_diagnosis(cause: str, fix: str, *, is_likely: bool) -> str:

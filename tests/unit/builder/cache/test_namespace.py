@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from sampan.builder.cache.keys import StepLocation, make_cache_key
 from sampan.builder.cache.namespace import NamespacedCache, get_cache_namespace
 from sampan.builder.cache.records import SolvedStep
-from sampan.builder.progress import Changed, Reason
+from sampan.builder.progress import ChangedInput, MissReason
 
 STEP = StepLocation(text="RUN x", stage="0", index=1)
-KEY = replace(make_cache_key("exec", "sha256:base", argv=["x"]), apart="apart")
+KEY = replace(make_cache_key("exec", "sha256:base", argv=["x"]), layer_key="apart")
 
 
 class Remembering:
@@ -25,13 +25,15 @@ class Remembering:
         )
 
     async def find_layer(self, layer_key):
-        return next((record.result for record in self.made if record.key.apart == layer_key), None)
+        return next(
+            (record.result for record in self.made if record.key.layer_key == layer_key), None
+        )
 
     async def explain_miss(self, key, step):
         known = any(
             set(record.step.lookup_keys()) & set(step.lookup_keys()) for record in self.made
         )
-        return (Reason(Changed.BASE if known else Changed.NEVER_CACHED),)
+        return (MissReason(ChangedInput.BASE if known else ChangedInput.NEVER_CACHED),)
 
     async def record(self, made):
         self.made += made
@@ -45,11 +47,11 @@ async def test_a_cache_namespace_finds_only_its_own_steps():
     alice, again, bob = (NamespacedCache(shared, name) for name in ("alice", "alice", "bob"))
     await alice.record([SolvedStep(KEY, STEP, "hers")])
     assert await again.find(KEY, STEP) == await again.find_layer("apart") == "hers"
-    assert await again.explain_miss(KEY, STEP) == (Reason(Changed.BASE),)
+    assert await again.explain_miss(KEY, STEP) == (MissReason(ChangedInput.BASE),)
     for other in (bob, shared):
         assert await other.find(KEY, STEP) is None
         assert await other.find_layer("apart") is None
-        assert await other.explain_miss(KEY, STEP) == (Reason(Changed.NEVER_CACHED),), (
+        assert await other.explain_miss(KEY, STEP) == (MissReason(ChangedInput.NEVER_CACHED),), (
             "nor what it was like"
         )
     await shared.record([SolvedStep(KEY, STEP, "everybody's")])

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from sampan.builder.cache.keys import StepLocation, make_cache_key
 from sampan.builder.cache.records import BuildCache, CacheFrom, SolvedStep
-from sampan.builder.progress import Changed, Reason
+from sampan.builder.progress import ChangedInput, MissReason
 from sampan.builder.results import ImageState
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci import image_config
@@ -26,7 +26,7 @@ def image(images, name, parent=None):
 
 STEP = StepLocation(text="RUN x", stage="0", index=1)
 KEY = make_cache_key("exec", "sha256:base", argv=["x"])
-LINKED = replace(KEY, apart="apart")
+LINKED = replace(KEY, layer_key="apart")
 
 
 @pytest.fixture
@@ -51,12 +51,12 @@ async def test_a_built_step_is_a_cache_hit_until_its_image_is_removed(cache, ima
 
 
 async def test_a_miss_is_explained_by_the_previous_build(cache, record):
-    assert await cache.explain_miss(KEY, STEP) == (Reason(Changed.NEVER_CACHED),)
+    assert await cache.explain_miss(KEY, STEP) == (MissReason(ChangedInput.NEVER_CACHED),)
     await record("a")
     moved = make_cache_key("exec", "sha256:other", argv=["x"])
-    assert await cache.explain_miss(moved, STEP) == (Reason(Changed.PARENT),)
+    assert await cache.explain_miss(moved, STEP) == (MissReason(ChangedInput.PARENT),)
     other = make_cache_key("exec", "sha256:base", argv=["x"], files={"f": "1"})
-    assert await cache.explain_miss(other, STEP) == (Reason(Changed.FILE_ADDED, "f"),)
+    assert await cache.explain_miss(other, STEP) == (MissReason(ChangedInput.FILE_ADDED, "f"),)
 
 
 async def test_only_cache_records_are_trusted_and_not_image_metadata(store, cache, images):
@@ -92,7 +92,7 @@ async def test_a_cached_build_also_counts_as_the_previous_build(cache, record):
     await record("b", key=second)
     assert await cache.find(first, STEP) is not None
     third = make_cache_key("exec", "sha256:base", files={"f": "3"}, content="3")
-    assert (await cache.explain_miss(third, STEP)) == (Reason(Changed.FILE_CHANGED, "f"),)
+    assert (await cache.explain_miss(third, STEP)) == (MissReason(ChangedInput.FILE_CHANGED, "f"),)
 
 
 async def test_use_is_counted_and_survives(cache, images, database, record):

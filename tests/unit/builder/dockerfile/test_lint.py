@@ -84,7 +84,7 @@ def test_unreadable_check(text):
 
 def test_every_rule_has_a_valid_message_template_and_a_description():
     for rule in LintRule:
-        assert rule.text.format("a", "b", "c")
+        assert rule.template.format("a", "b", "c")
         assert rule.description
 
 

@@ -12,12 +12,12 @@ import zstandard
 from sampan.builder.files.context import (
     ContextFileMissing,
     ContextPathForbidden,
-    NotAFile,
+    NotRegularFile,
     read_context,
     read_ignore_rules,
 )
 from sampan.builder.files.selection import SourceMissing, hash_selection, select
-from sampan.builder.files.trees import LinkLoop, resolve
+from sampan.builder.files.trees import SymlinkLoop, resolve
 from sampan.errors import SampanError
 from support.tarballs import make_tar, member, packed, symlink
 
@@ -62,7 +62,7 @@ def test_symlinks_are_resolved_only_inside_the_context(context):
     assert resolve(context, "dir/link").path == "a.txt"
     assert resolve(context, "abs/i").path == "dir/inner/i"
     assert resolve(context, "../../../etc/passwd") is None
-    with pytest.raises(LinkLoop):
+    with pytest.raises(SymlinkLoop):
         resolve(context, "loop")
 
 
@@ -88,7 +88,7 @@ def test_dockerfile_by_name(context):
         context.read_text("Nope")
     with pytest.raises(ContextPathForbidden):
         context.read_text("../x")
-    with pytest.raises(NotAFile):
+    with pytest.raises(NotRegularFile):
         context.read_text("dir")
 
 

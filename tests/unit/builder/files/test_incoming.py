@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from sampan.builder.files.incoming import IncomingContext, UnknownFile
+from sampan.builder.files.incoming import IncomingContext, UnexpectedFileContent
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.tar.reader import TarEntry, TarKind
 
@@ -67,7 +67,7 @@ def test_path_traversal_is_refused(arrivals, name):
 
 
 def test_unrequested_content_is_refused(arrivals):
-    with pytest.raises(UnknownFile):
+    with pytest.raises(UnexpectedFileContent):
         arrivals.write(0, b"x")
     with pytest.raises(InvalidArgument):
         arrivals.announce(TarEntry(name="b", kind=TarKind.HARD_LINK, link="a"))

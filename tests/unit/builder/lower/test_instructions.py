@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import fields
 
 from sampan.builder.dockerfile.stages import parse_dockerfile, parse_trigger
-from sampan.builder.entitlements import NotEntitled
+from sampan.builder.entitlements import EntitlementNotGranted
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.dispatch import lower
 from sampan.builder.lower.scope import GlobalScope, StageScope, list_platform_arguments
@@ -24,7 +24,7 @@ def stage(text, config=None, given=None, **more):
     """The lowering of the last stage of a Dockerfile, all its instructions done."""
     file = parse_dockerfile(text)
     scope = GlobalScope(
-        given=given or {}, values=list_platform_arguments(ARM, AMD, ""), escape=file.escape
+        build_args=given or {}, values=list_platform_arguments(ARM, AMD, ""), escape=file.escape
     )
     for arg in file.global_args:
         scope.declare(arg)
@@ -197,7 +197,7 @@ def test_sources_of_add():
     lowered = stage(
         "FROM x\nENV s=sha256:1\nADD --checksum=$s --keep-git-dir=true https://h/r.git /\n"
     )
-    wanted = lowered.chain[-1].op._plan.wanted
+    wanted = lowered.chain[-1].op._plan.request
     assert (wanted.checksum, wanted.keep_git_dir, wanted.is_add) == ("sha256:1", True, True)
     assert wanted.sources == ("https://h/r.git",)
 
@@ -231,7 +231,7 @@ def test_a_mount_can_not_be_the_root():
     ],
 )
 def test_options_that_require_an_entitlement(flag, what):
-    with pytest.raises(NotEntitled, match=f"{what} is not allowed"):
+    with pytest.raises(EntitlementNotGranted, match=f"{what} is not allowed"):
         stage(f"FROM x\nRUN {flag} true\n")
 
 
@@ -249,9 +249,9 @@ def test_granted_entitlements_are_applied():
         "FROM x\nRUN true\nRUN --security=insecure true\n",
         entitlements=frozenset({"security.insecure"}),
     ).chain[-2:]
-    assert plain.op.program.own is None
-    assert privileged.op.program.own.privileged
-    assert privileged.op.program.keyed_own  # another result than without
+    assert plain.op.program.overrides is None
+    assert privileged.op.program.overrides.privileged
+    assert privileged.op.program.keyed_overrides  # another result than without
     assert stage("FROM x\nRUN --network=none true\n").chain[-1].op.program.network == "none"
     sandboxed = stage("FROM x\nRUN --network=default --security=sandbox true\n")
     assert sandboxed.chain[-1].op.program.network == ""

@@ -52,7 +52,7 @@ def test_destination(text, workdir, expected):
 
 
 def scope(**given):
-    return GlobalScope(given=given, values={"G": "global"}, escape="\\")
+    return GlobalScope(build_args=given, values={"G": "global"}, escape="\\")
 
 
 def test_value_of_the_client_beats_default_beats_global():

@@ -11,9 +11,9 @@ from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus
 
 lacking = partial(Finding, status=FindingStatus.MISSING, found="-", why="containers")
-RUNTIME = lacking(name="crun", need=dependencies.RUNTIME)
+RUNTIME = lacking(name="crun", dependency=dependencies.RUNTIME)
 VETH = lacking(name="veth", remedy="a kernel with it")
-GIT = lacking(name="git", status=FindingStatus.OPTIONAL, need=dependencies.GIT)
+GIT = lacking(name="git", status=FindingStatus.OPTIONAL, dependency=dependencies.GIT)
 FINE = Finding(name="kernel", status=FindingStatus.OK, found="6.1", why="all")
 
 

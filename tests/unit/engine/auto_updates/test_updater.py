@@ -86,7 +86,7 @@ def start_updater(shared, database, outside, tmp_path):
         if app.id not in shared["registry"]:
             await shared["registry"].add(app)
         checker = ReleaseChecker(
-            find_logins=lambda: tmp_path / "config.json",
+            get_logins_path=lambda: tmp_path / "config.json",
             workers=shared["workers"],
             documents=Documents(database, "update-history"),
             **dict.fromkeys(("projects", "releases", "images", "puller", "tagger"), outside),

@@ -46,6 +46,6 @@ def test_a_missing_directory_is_ignored_if_its_container_exited_long_ago(tmp_pat
         user = DataUser("old", {}, mounts, has_long_ended=has_long_ended)
         return list_sources(EngineData("/none", [], [user]), BackupSettings())[0]
 
-    assert find_source(has_long_ended=True).left_out == REASON_MISSING
+    assert find_source(has_long_ended=True).skip_reason == REASON_MISSING
     recent = find_source(has_long_ended=False)
-    assert (recent.left_out, recent.lack) == ("", "it doesn't exist: create it, or remove old")
+    assert (recent.skip_reason, recent.error) == ("", "it doesn't exist: create it, or remove old")

@@ -39,8 +39,8 @@ def judge(tmp_path):
         views = [VolumeView(Mountpoint=str(tmp_path / "disk/root"), **volume) for volume in volumes]
         engine = EngineData(str(tmp_path / "disk/root"), views, list(users))
         return {
-            source.name.removeprefix(f"{tmp_path}/"): source.left_out
-            or source.lack
+            source.name.removeprefix(f"{tmp_path}/"): source.skip_reason
+            or source.error
             or [os.path.relpath(path, source.path) for path in source.excluded]
             for source in list_sources(engine, BackupSettings(**settings))
         }

@@ -99,14 +99,17 @@ def test_classic_lines():
     halves = "é".encode()
     lines = [
         (progress.StepStarted(1, 2, "RUN x"), "Step 1/2 : RUN x\n"),
-        (progress.Running(identifier), " ---> Running in 0123456789ab\n"),
+        (progress.StepContainerStarted(identifier), " ---> Running in 0123456789ab\n"),
         (progress.ProgramOutput(b"out\n"), "out\n"),
         (progress.ProgramOutput(b"err\n", is_stderr=True), "\x1b[91merr\n\x1b[0m"),
         (progress.ProgramOutput(halves[:1]), None),
         (progress.ProgramOutput(halves[1:]), "é"),
-        (progress.RunEnded(identifier), " ---> Removed intermediate container 0123456789ab\n"),
+        (
+            progress.StepContainerRemoved(identifier),
+            " ---> Removed intermediate container 0123456789ab\n",
+        ),
         (progress.StepResult(f"sha256:{identifier}"), " ---> 0123456789ab\n"),
-        (progress.Triggers(1), "# Executing 1 build trigger\n"),
+        (progress.TriggersStarted(1), "# Executing 1 build trigger\n"),
     ]
     render = EventRenderer().render
     for event, line in lines:

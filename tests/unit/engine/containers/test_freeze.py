@@ -31,6 +31,6 @@ async def test_a_failed_pause_invalidates_overlapping_holds_but_not_later_ones(r
     await registry.add(database)
     freezes = Freezes(registry, {database.id: FakeTask()})
     async with freezes.hold(lambda _: True) as first, freezes.hold(lambda _: True) as second:
-        assert first.broken == second.broken == "db couldn't be paused"
+        assert first.failure == second.failure == "db couldn't be paused"
     async with freezes.hold(lambda _: True) as later:
-        assert not later.broken
+        assert not later.failure

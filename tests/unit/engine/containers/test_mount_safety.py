@@ -38,7 +38,7 @@ def pinned(point, folder):
     pins = folder / "pins"
     pins.mkdir()
     with ExitStack() as held:
-        yield Path(mounts._to_spec_mount(mounts._pin_subpath(point, pins, held)).source)
+        yield Path(mounts._to_spec_mount(mounts._bind_subpath(point, pins, held)).source)
     assert list(pins.iterdir()) == []
 
 
@@ -72,4 +72,4 @@ def test_symlinks_cannot_escape_a_volume(tmp_path, link):
     (tmp_path / "sub").symlink_to(link)
     point = MountPoint("volume", "/data", source=str(tmp_path), subpath="sub", rw=True)
     with ExitStack() as held, pytest.raises(NotFound, match="cannot access path"):
-        mounts._pin_subpath(point, tmp_path, held)
+        mounts._bind_subpath(point, tmp_path, held)

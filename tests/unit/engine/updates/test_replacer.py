@@ -24,7 +24,7 @@ PARTS = [
     "undoer",
     "histories",
     "watch",
-    "handover",
+    "cutover",
     "gate",
     "requests",
 ]

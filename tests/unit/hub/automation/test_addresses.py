@@ -8,7 +8,7 @@ import ssl
 import pytest
 import trustme
 
-from sampan.hub.automation.addresses import AddressGuard, AddressRefused
+from sampan.hub.automation.addresses import AddressGuard, AddressNotAllowed
 from sampan.hub.automation.outgoing import InvalidWebhookUrl, WebhookSender, check_url
 from unit.hub.servers import make_tls
 from unit.registry.registry_double import RegistryDouble, always
@@ -49,7 +49,7 @@ def test_an_allowed_network_permits_only_its_own_addresses():
 
 @pytest.mark.parametrize("host", ["127.1", "2130706433", "0x7f.1", "[::1]", "localhost"])
 def test_alternative_spellings_of_localhost(host):
-    with pytest.raises(AddressRefused):
+    with pytest.raises(AddressNotAllowed):
         asyncio.run(AddressGuard().resolve_permitted(host, 80))
 
 

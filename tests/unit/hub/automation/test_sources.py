@@ -7,7 +7,7 @@ import tarfile
 
 import pytest
 
-from sampan.hub.automation.addresses import AddressRefused
+from sampan.hub.automation.addresses import AddressNotAllowed
 from sampan.hub.automation.builds.checkout import RefNotFound
 from sampan.hub.automation.builds.context import ContextDirectoryMissing, DockerfileMissing, pack
 from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
@@ -59,7 +59,7 @@ def test_a_local_repository_may_have_any_owner(tmp_path, repository):
 
 @pytest.mark.parametrize("start", ["http://127.0.0.1", "https://127.1", "ssh://localhost"])
 def test_sources_on_this_machine_are_refused(tmp_path, start):
-    with socket.create_server(("127.0.0.1", 0)) as own, pytest.raises(AddressRefused):
+    with socket.create_server(("127.0.0.1", 0)) as own, pytest.raises(AddressNotAllowed):
         remote = parse_remote(f"{start}:{own.getsockname()[1]}/x.git")
         asyncio.run(checkout(tmp_path).list_refs(remote, scratch(tmp_path), key=""))
 

@@ -57,7 +57,7 @@ def hub(tmp_path_factory, reports):
             "x.dist-info/METADATA": "Name: Zope.Interface\nVersion: 1\n",
         }
         hub.push("alice/strange", "1", who="alice", layer=make_layer(strange))
-        hub.services.faults.refresh()
+        hub.services.vulnerability_finder.refresh()
         scan(hub)
         yield hub
 
@@ -134,10 +134,10 @@ def test_private_images_are_found_only_by_authorized_users(hub):
 def test_changed_advisories_are_read_again(hub, reports):
     path = reports / "new.json"
     path.write_text(write_report("DSA-7", "bash", "5.3"))
-    hub.services.faults.refresh()
+    hub.services.vulnerability_finder.refresh()
     assert [fault["fixed"] for fault in read_faults(hub)["bash"]] == ["5.3"]
     path.unlink()
-    hub.services.faults.refresh()
+    hub.services.vulnerability_finder.refresh()
     assert read_faults(hub)["bash"] == []
 
 
@@ -158,9 +158,9 @@ def test_rpm_packages_also_have_the_vulnerabilities_of_their_source_package(tmp_
     faults.refresh()
     installed = InstalledPackage("rpm", "openssl-libs", "1-1", "openssl", "3.0.7-27.el9")
     findings = faults.find(ScanResult("rocky", "9.4", "", "", (installed,)))
-    assert [fault.id for fault in findings.faults[installed]] == ["RL-1"]
+    assert [fault.id for fault in findings.vulnerabilities[installed]] == ["RL-1"]
     red = faults.find(ScanResult("rhel", "9.4", "", "", (installed,)))
-    assert (red.faults, red.unchecked) == ({}, ("rpm",))
+    assert (red.vulnerabilities, red.unchecked) == ({}, ("rpm",))
 
 
 def test_an_image_is_read_again_once_the_storage_is_back(hub, monkeypatch):

@@ -42,7 +42,7 @@ def test_signatures_are_deleted_with_their_image():
     names = [tag.name for tag in signed]
     assert going(signed, RetentionRule(newest=1)) == ["old", names[3], names[4]]
     inside = {IMAGE: {CHILD}}
-    assert going(signed, RetentionRule(newest=1), contained=inside) == ["old", names[3]]
+    assert going(signed, RetentionRule(newest=1), index_children=inside) == ["old", names[3]]
 
 
 def test_a_rule_that_keeps_nothing_is_invalid():
@@ -58,8 +58,8 @@ def test_a_signature_is_retained_as_long_as_its_image_exists():
     gone = signed[2].name
     waiting = signed[3].name
     rule = RetentionRule(newest=1)
-    assert going(signed, rule, existing={IMAGE, OTHER, CHILD}) == ["old", gone]
-    assert going(signed, rule, existing={IMAGE}) == ["old", gone, waiting]
+    assert going(signed, rule, existing_digests={IMAGE, OTHER, CHILD}) == ["old", gone]
+    assert going(signed, rule, existing_digests={IMAGE}) == ["old", gone, waiting]
 
 
 def test_future_dated_tags_do_not_evict_newer_tags():

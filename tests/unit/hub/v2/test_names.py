@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.hub.v2.errors import NameInvalid, PageUnknown
+from sampan.hub.v2.errors import EndpointNotFound, NameInvalid
 from sampan.hub.v2.names import (
     RegistryResource,
     canonicalize,
@@ -36,7 +36,7 @@ def test_paths_are_read_from_their_end(path, resource, name, item):
 
 @pytest.mark.parametrize("path", ["/v2/a", "/v2/a/b/tags", "/v2/a/manifests/", "/v2/a/tags/x"])
 def test_other_paths_are_unknown(path):
-    with pytest.raises(PageUnknown):
+    with pytest.raises(EndpointNotFound):
         parse_path(path)
 
 

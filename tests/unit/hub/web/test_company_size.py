@@ -113,7 +113,7 @@ def test_an_owner_s_shared_layers_count_once(harbour, monkeypatch):
 def test_no_page_waits_for_the_count_of_a_large_hub(harbour, alice, monkeypatch):
     harbour.push("yard/large", "1", who="alice", layer=b"z" * 70_000)
     admin = Visitor(harbour, "root-admin")
-    census = harbour.services.census
+    census = harbour.services.storage_usage
     alice.open("/u/yard/settings")
     exact = re.search(r"Images of yard</dt><dd>([^<]+)", alice.page)[1]
     monkeypatch.setattr(stats, "MAX_LIVE_COUNT_LINKS", 1)

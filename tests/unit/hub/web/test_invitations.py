@@ -85,7 +85,7 @@ def test_invitations_by_docker_hub_s_api(closed):
 
 def _guard(hub, name):
     """Turn two-factor codes on for an account."""
-    known = hub.services.second_step.codes
+    known = hub.services.two_factor.codes
     account = hub.account(name)
     code = make_totp(hub.write(known.begin_setup, account)).generate(known._clock()).decode()
     hub.write(known.enable, account, code)

@@ -6,7 +6,7 @@ import pytest
 from sqlalchemy import select
 
 from sampan.hub.accounts.schema import sessions
-from sampan.hub.web.pages import count_text, format_age, format_size
+from sampan.hub.web.pages import format_age, format_count, format_size
 from sampan.hub.web.web_request import sanitize_redirect_path
 from unit.hub.whole import PAGES, PASSWORD, Tool, Visitor, WholeHub
 
@@ -314,6 +314,6 @@ def test_markdown():
 def test_sizes_counts_and_ages_are_formatted():
     sizes = {0: "0 B", 999: "999 B", 1500: "1.5 kB", 4157326: "4.2 MB", 10**13: "10.0 TB"}
     assert {size: format_size(size) for size in sizes} == sizes
-    assert [count_text(n) for n in (7, 1200, 3_400_000)] == ["7", "1.2K", "3.4M"]
+    assert [format_count(n) for n in (7, 1200, 3_400_000)] == ["7", "1.2K", "3.4M"]
     assert format_age(None) == "never"
     assert format_age(1) != format_age(None)

@@ -15,7 +15,7 @@ class Phone:
     """An app for codes; it waits for the next one where a code was used."""
 
     def __init__(self, hub, secret):
-        self._codes = hub.services.second_step.codes
+        self._codes = hub.services.two_factor.codes
         self._totp = make_totp(secret)
         self._now = time.time()
         self._codes._clock = lambda: self._now

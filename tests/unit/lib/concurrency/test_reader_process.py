@@ -29,7 +29,7 @@ def read(tmp_path, monkeypatch):
 
     async def run(work, feed=None):
         (tmp_path / "strange.py").write_text(MODULE.format(work=work))
-        return await run_reader("strange", str(tmp_path), workers=Workers(1), feed=feed)
+        return await run_reader("strange", str(tmp_path), workers=Workers(1), write_input=feed)
 
     return run
 

@@ -8,8 +8,8 @@ from sampan.network.ports.forward_order import (
 )
 
 RULE = ForwardRule()
-DROP = ForwardRule(ends=True)
-LOG = ForwardRule(idle=True)
+DROP = ForwardRule(drops_all=True)
+LOG = ForwardRule(is_passive=True)
 USER = ForwardRule("DOCKER-USER")
 OURS = ForwardRule("sampan")
 NEIGHBOUR = ForwardRule("sampan_1")

@@ -33,7 +33,7 @@ def edit(tmp_path):
         runtime = write_script(tmp_path / "runtime", f"echo '{json.dumps({'linux': features})}'")
         host = HostSettings(DeviceRequests=list(requests))
         wanted = {"args": ("sh",), "env": ("A=0", "B=0"), "rootfs": "/r", "cgroup_path": "/c"}
-        spec = build_spec(SpecInput(host=host, facts=HostLimits(), uid=5, gid=6, **wanted))
+        spec = build_spec(SpecInput(host=host, host_limits=HostLimits(), uid=5, gid=6, **wanted))
         spec["linux"] |= linux or {}
         runtimes = Runtimes({"own": OciRuntime("own", str(runtime))}, default="own")
         additions = SpecAdditions(runtimes=runtimes, cdi_directories=(str(tmp_path),), **settings)
@@ -73,15 +73,15 @@ def test_a_bad_file_is_reported_and_the_others_are_loaded(tmp_path, edits, more,
     write(tmp_path / "good.json", kind="w.com/c")
     catalogue = read_catalog([str(tmp_path)])
     assert list(catalogue.devices) == ["w.com/c=a"]
-    assert catalogue.faults[0].startswith(f"{path}: ")
-    assert fault in catalogue.faults[0]
+    assert catalogue.errors[0].startswith(f"{path}: ")
+    assert fault in catalogue.errors[0]
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "1: 2", "\0", "a: &a [*a]"])
 @pytest.mark.parametrize("name", ["a.json", "a.yaml"])
 def test_a_file_that_is_no_specification_is_reported(tmp_path, name, text):
     (tmp_path / name).write_text(text)
-    assert len(read_catalog([str(tmp_path)]).faults) == 1
+    assert len(read_catalog([str(tmp_path)]).errors) == 1
 
 
 def test_the_later_directory_wins_and_a_device_in_two_files_of_a_directory_is_gone(tmp_path):
@@ -92,7 +92,7 @@ def test_the_later_directory_wins_and_a_device_in_two_files_of_a_directory_is_go
     catalogue = read_catalog([str(tmp_path / name) for name in ("weak", "missing", "strong")])
     assert list(catalogue.devices) == ["v.com/c=a"]
     assert catalogue.devices["v.com/c=a"][1].container_edits.env == ["A=2"]
-    assert "v.com/c=b is defined in both" in catalogue.faults[0]
+    assert "v.com/c=b is defined in both" in catalogue.errors[0]
 
 
 def test_edits_are_applied_in_order_and_those_of_the_file_once(tmp_path, edit):

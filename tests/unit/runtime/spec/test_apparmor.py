@@ -3,7 +3,7 @@ from importlib import resources
 import pytest
 
 from sampan.runtime.spec import apparmor
-from sampan.runtime.spec.apparmor import NoAppArmor
+from sampan.runtime.spec.apparmor import AppArmorNotEnabled
 from support.programs import write_script
 
 
@@ -23,7 +23,7 @@ def test_the_effective_profile(asked, privileged, supported, profile):
 
 
 def test_an_unavailable_profile_is_refused():
-    with pytest.raises(NoAppArmor, match='not enabled on this host: profile "mine"'):
+    with pytest.raises(AppArmorNotEnabled, match='not enabled on this host: profile "mine"'):
         apparmor.check_profile("mine", supported=False)
     assert apparmor.check_profile("mine", supported=True) == ()
     assert apparmor.check_profile("unconfined", supported=False) == ()

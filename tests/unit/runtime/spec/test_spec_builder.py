@@ -99,7 +99,7 @@ def test_host_network_keeps_the_hosts_settings():
 def test_device_limits_that_the_kernel_does_not_support_are_dropped():
     block_io = {"weightDevice": [{"weight": 5}], "throttleReadBpsDevice": [{"rate": 9}]}
     facts = HostLimits(unsupported=frozenset({"BlkioWeightDevice"}))
-    limits = spec(block_io=block_io, facts=facts)["linux"]["resources"]["blockIO"]
+    limits = spec(block_io=block_io, host_limits=facts)["linux"]["resources"]["blockIO"]
     assert limits == {"throttleReadBpsDevice": [{"rate": 9}]}
 
 
@@ -146,7 +146,7 @@ def test_open_files_are_limited_by_default():
     assert spec()["process"]["rlimits"] == [files]
     nproc = Ulimit(Name="nproc", Soft=3, Hard=4)
     assert spec(HostSettings(Ulimits=[nproc]))["process"]["rlimits"][0] == files
-    low = spec(facts=HostLimits(most_open_files=4096))["process"]["rlimits"]
+    low = spec(host_limits=HostLimits(max_open_files=4096))["process"]["rlimits"]
     assert low == [{**files, "hard": 4096}]
 
 

@@ -19,7 +19,7 @@ def test_a_node_is_shown_as_dockerd_shows_it(manager):
     parts = {"description": NodeDescription(hostname="vm"), "manager": Manager(addr="[::1]:2377")}
     status = NodeStatus(state=NodeState.READY, addr="127.0.0.1")
     manager.put(node("n1", role="manager", status=status, **parts), node("n2"))
-    manager.parts.states = {"n1": ManagerState(leads=True, is_reachable=True)}
+    manager.parts.states = {"n1": ManagerState(is_leader=True, is_reachable=True)}
     view = shown(manager.control.nodes.inspect("vm"))
     assert view["Spec"] == {"Labels": {}, "Role": "manager", "Availability": "active"}
     assert view["Status"] == {"State": "ready", "Addr": "127.0.0.1"}
@@ -47,7 +47,7 @@ def test_the_last_manager_cannot_be_demoted(manager):
 def test_a_demotion_may_not_lose_the_quorum(manager):
     for name in ("n1", "n2", "n3"):
         manager.put(node(name, role="manager"))
-        manager.parts.states[name] = ManagerState(leads=name == "n1", is_reachable=name != "n3")
+        manager.parts.states[name] = ManagerState(is_leader=name == "n1", is_reachable=name != "n3")
     with pytest.raises(InvalidArgument, match="loss of quorum"):
         change(manager, "n2")
     change(manager, "n3")

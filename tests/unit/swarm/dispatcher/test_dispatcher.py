@@ -9,7 +9,7 @@ import pytest
 from sampan.errors import NotFound, Unavailable
 from sampan.swarm import messages
 from sampan.swarm.dispatcher.assignments import Assignments
-from sampan.swarm.dispatcher.liveness import Liveness
+from sampan.swarm.dispatcher.liveness import LivenessMonitor
 from sampan.swarm.dispatcher.logs import IncompleteLogs, TaskLogs
 from sampan.swarm.dispatcher.sessions import NodeSession
 from sampan.swarm.messages import Assigned, Barrier, Hello, TaskLogLine, TaskLogOptions, TaskReport
@@ -30,7 +30,7 @@ def report(task_id, state, at_ns=1, message=""):
 async def test_a_barrier_never_precedes_the_changes_that_it_was_requested_for():
     told = Mock(take_all=lambda: Assigned(revision=1), take_changes=lambda: Assigned(revision=2))
     parts = {"identifier": "s", "node_id": "node1", "since_ns": 0, "period_ns": NANOS}
-    session = NodeSession(**parts, assignments=told, clock=VirtualClock(), barriers=True)
+    session = NodeSession(**parts, assignments=told, clock=VirtualClock(), supports_barriers=True)
     async with aclosing(session.stream(None, None)) as stream:
         for _ in range(4):
             await anext(stream)
@@ -50,7 +50,7 @@ async def test_a_node_receives_only_its_own_tasks_and_only_changes():
     told = Assignments("node1", store.tables, NetworkStates(store.tables))
     first = told.take_all()
     assert (first.complete, [assigned.id for assigned in first.tasks]) == (True, ["t1"])
-    assert messages.DOWN.decode(msgspec.json.encode(first)) == first
+    assert messages.MESSAGE_DECODER.decode(msgspec.json.encode(first)) == first
     assert told.take_changes() is None
     await change(store, task(), desired_state=TaskState.SHUTDOWN)
     assert [assigned.desired_state for assigned in told.take_changes().tasks] == [
@@ -63,7 +63,7 @@ async def test_a_node_receives_only_its_own_tasks_and_only_changes():
 
 
 def test_messages_keep_the_kinds_that_released_nodes_know():
-    kinds = " ".join(arg.__struct_config__.tag for arg in get_args(messages.Down))
+    kinds = " ".join(arg.__struct_config__.tag for arg in get_args(messages.ManagerMessage))
     assert kinds == "welcome myself managers assigned logswanted logsunwanted alive barrier goodbye"
 
 
@@ -146,7 +146,7 @@ async def test_the_leader_marks_nodes_without_a_session_as_down():
         list_sessions=AsyncMock(return_value={"n0": ready.since_ns, "n1": ready.since_ns - 1})
     )
     silent = Mock(list_sessions=asyncio.Event().wait)
-    work = asyncio.ensure_future(Liveness(store, clock, lambda: [here, silent]).run())
+    work = asyncio.ensure_future(LivenessMonitor(store, clock, lambda: [here, silent]).run())
 
     def list_down():
         return [
@@ -224,7 +224,7 @@ async def test_neither_a_step_of_the_clock_nor_a_pause_ends_a_session(world, mon
     dispatcher = world.managers[0].dispatcher
     status = world.node.status
     leader = asyncio.ensure_future(
-        Liveness(world.store, VirtualClock(), lambda: [dispatcher]).run()
+        LivenessMonitor(world.store, VirtualClock(), lambda: [dispatcher]).run()
     )
     await asyncio.sleep(1)
     if event == "pause":

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.errors import NotFound, Unsupported
-from sampan.swarm.etcd.backups import Backups, list_snapshots, restore
+from sampan.swarm.etcd.backups import EtcdBackups, list_snapshots, restore
 from unit.swarm.etcd.test_process import settings
 
 
@@ -50,5 +50,5 @@ def test_snapshots_of_a_clock_that_was_ahead_dont_displace_the_newest(tmp_path):
     names = ["20260101T0.snap", "20260102T0.snap", *(f"2099{n:04}T0.snap" for n in range(50))]
     for name in names:
         (tmp_path / name).touch()
-    Backups._prune(SimpleNamespace(_directory=tmp_path), names[1])
+    EtcdBackups._prune(SimpleNamespace(_directory=tmp_path), names[1])
     assert [path.name for path in list_snapshots(tmp_path)] == names[:2]

@@ -13,7 +13,9 @@ OWN_PORT = 7946
 
 def _connection(remote, *, local_port=40000, remote_port=7946, repeats=MAX_RETRANSMISSIONS):
     ports = {"local_port": local_port, "remote_port": remote_port}
-    return TcpConnection(remote=ip_address(remote), repeats=repeats, family=2, id=b"", **ports)
+    return TcpConnection(
+        remote=ip_address(remote), retransmissions=repeats, family=2, id=b"", **ports
+    )
 
 
 def test_peers_are_the_members_addresses():

@@ -3,7 +3,7 @@ from msgspec.structs import replace
 
 from sampan.errors import DataLoss, Unauthenticated
 from sampan.swarm import tokens
-from sampan.swarm.membership.files import Keyring, MemberState, NodeFiles, PendingJoin
+from sampan.swarm.membership.files import Keyring, MembershipFiles, MemberState, PendingJoin
 
 STATE = MemberState(
     listen_host="0.0.0.0",
@@ -17,7 +17,7 @@ KEYRING = Keyring(certificate="cert", key="key", roots="roots", data_keys=(b"\x0
 
 @pytest.fixture
 def files(tmp_path):
-    return NodeFiles(tmp_path / "data", tmp_path / "run")
+    return MembershipFiles(tmp_path / "data", tmp_path / "run")
 
 
 def test_a_node_outside_a_swarm_has_no_stored_state(files):

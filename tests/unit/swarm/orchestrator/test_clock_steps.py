@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from sampan.swarm.model import ScalingStatus
-from sampan.swarm.orchestrator.scaling import CPU, Scaling, decide_replicas
+from sampan.swarm.orchestrator.scaling import CPU_UNIT, Scaling, decide_replicas
 from sampan.swarm.states import NodeState, TaskState
 from simulation.virtual import NANOS, START_NS, until
 from unit.swarm.orchestrator.test_scheduled import begin
@@ -64,7 +64,9 @@ async def test_tasks_of_a_node_with_a_future_dated_loss_are_orphaned_after_a_day
 
 
 def test_autoscaling_distrusts_future_timestamps():
-    scaling = Scaling(least=1, most=9, cpu=50, calm_ns=60 * NANOS)
+    scaling = Scaling(min_replicas=1, max_replicas=9, cpu=50, cooldown_ns=60 * NANOS)
     ahead = ScalingStatus(changed_ns=START_NS + MONTH_NS, low_since_ns=START_NS + MONTH_NS)
-    assert decide_replicas(scaling, 2, {CPU: [100, 100]}, ahead, START_NS)[0] == 4
-    assert decide_replicas(scaling, 2, {CPU: [1, 1]}, ahead, START_NS)[1].low_since_ns == START_NS
+    assert decide_replicas(scaling, 2, {CPU_UNIT: [100, 100]}, ahead, START_NS)[0] == 4
+    assert (
+        decide_replicas(scaling, 2, {CPU_UNIT: [1, 1]}, ahead, START_NS)[1].low_since_ns == START_NS
+    )

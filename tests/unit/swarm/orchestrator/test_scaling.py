@@ -11,8 +11,8 @@ from sampan.swarm.model import ScalingStatus
 from sampan.swarm.orchestrator.autoscaler import Autoscaler, describe_loads
 from sampan.swarm.orchestrator.policies import get_replicas
 from sampan.swarm.orchestrator.scaling import (
-    CPU,
-    REQUESTS,
+    CPU_UNIT,
+    REQUESTS_UNIT,
     Scaling,
     compute_replicas,
     decide_replicas,
@@ -22,7 +22,7 @@ from sampan.swarm.service_labels import keep_scaled_replicas, with_replicas
 from simulation.objects import change, spec
 from unit.swarm.control.conftest import Manager
 
-WISH = Scaling(least=2, most=10, cpu=50, calm_ns=300 * NANOS)
+WISH = Scaling(min_replicas=2, max_replicas=10, cpu=50, cooldown_ns=300 * NANOS)
 LABELS = {
     "org.sampan.scale.min": "2",
     "org.sampan.scale.max": "6",
@@ -44,16 +44,16 @@ LABELS = {
     ],
 )
 def test_the_replica_count_for_a_load(count, loads, wanted):
-    assert compute_replicas(WISH, count, {CPU: loads})[0] == wanted
+    assert compute_replicas(WISH, count, {CPU_UNIT: loads})[0] == wanted
 
 
 def test_the_target_that_needs_more_replicas_wins_and_is_reported():
-    wish = Scaling(least=1, most=10, cpu=50, calm_ns=60 * NANOS, requests=20)
-    busy = {CPU: [60, 60], REQUESTS: [30, 50]}
+    wish = Scaling(min_replicas=1, max_replicas=10, cpu=50, cooldown_ns=60 * NANOS, requests=20)
+    busy = {CPU_UNIT: [60, 60], REQUESTS_UNIT: [30, 50]}
     count, status = decide_replicas(wish, 2, busy, ScalingStatus(), 40 * NANOS)
     assert (count, status.before, status.after) == (4, 2, 4)
     assert status.reason == "40 connections/s per task, target 20"
-    calm = {CPU: [5] * 4, REQUESTS: [9] * 4}
+    calm = {CPU_UNIT: [5] * 4, REQUESTS_UNIT: [9] * 4}
     count, status = decide_replicas(wish, 4, calm, status, 80 * NANOS)
     assert (count, status.after) == (4, 4)
     count, status = decide_replicas(wish, 4, calm, status, 140 * NANOS)
@@ -67,7 +67,7 @@ def list_changes(count, seconds, measure):
     changes = []
     for second in range(0, seconds, 15):
         before = count
-        loads = {CPU: [measure(second, count) for _ in range(count)]}
+        loads = {CPU_UNIT: [measure(second, count) for _ in range(count)]}
         count, status = decide_replicas(WISH, count, loads, status, second * NANOS)
         changes += [(second, count)] if count != before else []
     return changes
@@ -131,12 +131,12 @@ async def test_each_load_report_triggers_one_evaluation_and_none_later(swarm):
         await report_load(swarm, web.running[:1], 45 + number % 2 * 10)
         await sleep(0.7)
     scaler = next(part for part in swarm.parts if isinstance(part, Autoscaler))
-    before = scaler.planned
+    before = scaler.planned_count
     await sleep(600)
-    assert scaler.planned - before <= 45
+    assert scaler.planned_count - before <= 45
 
 
 @pytest.mark.parametrize(("limited", "unit"), [(False, "one CPU"), (True, "the CPU limit")])
 def test_a_load_percentage_states_its_base(limited, unit):
-    wish = Scaling(least=1, most=2, cpu=70, calm_ns=0, has_cpu_limit=limited)
-    assert describe_load(wish, CPU, [40, 46]) == f"43% of {unit} per task, target 70"
+    wish = Scaling(min_replicas=1, max_replicas=2, cpu=70, cooldown_ns=0, has_cpu_limit=limited)
+    assert describe_load(wish, CPU_UNIT, [40, 46]) == f"43% of {unit} per task, target 70"

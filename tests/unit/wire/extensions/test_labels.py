@@ -83,7 +83,7 @@ def test_the_rightly_spelt_key_wins():
 def test_a_label_that_restricts_access_is_refused_when_misspelt(monkeypatch):
     key = "org.sampan.fence"
     monkeypatch.setitem(
-        labels.KNOWN_LABELS, key, KnownLabel((CONTAINER,), ("low",), restricts=True)
+        labels.KNOWN_LABELS, key, KnownLabel((CONTAINER,), ("low",), restricts_access=True)
     )
     assert check_labels({key: "LOW"}, CONTAINER) == []
     for given in ({key: "lo"}, {key: ""}, {"org.sampan.fense": "low"}, {"org.sampn.fence": "low"}):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.client.buildkit.calls import call_grpc
 from sampan.lib.jsontext import NotJson, decode
 from sampan.wire.buildkit.content import READ, ReadContentRequest, ReadContentResponse

@@ -15,7 +15,7 @@ from sampan.cli.commands.buildhistory.attachments import (
 )
 from sampan.cli.commands.buildhistory.records import get_status, measure_duration_ns, to_nanoseconds
 from sampan.cli.context import Context
-from sampan.cli.hints import Document
+from sampan.cli.type_hints import Document
 from sampan.lib.go.gotime import format_ns
 from sampan.lib.units import NANOS
 from sampan.wire.buildkit.history import HistoryRecord

@@ -17,7 +17,7 @@ from sampan.cli.commands.buildhistory.attachments import list_attachments, read_
 from sampan.cli.commands.buildhistory.records import get_record, list_records
 from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
-from sampan.cli.hints import Document
+from sampan.cli.type_hints import Document
 from sampan.lib.jsontext import encode, encode_indented
 from sampan.lib.text.flags import Flag, Flags
 from sampan.oci.digest import sha256_of

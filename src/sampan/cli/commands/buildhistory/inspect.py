@@ -6,7 +6,7 @@ from sampan.cli.commands.buildhistory.document import drop_empty, make_inspect_d
 from sampan.cli.commands.buildhistory.records import format_duration, get_record
 from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
-from sampan.cli.hints import Document, Iterator, Sequence
+from sampan.cli.type_hints import Document, Iterator, Sequence
 from sampan.client.buildkit.calls import CONTROL_PREFIX, stream_grpc
 from sampan.lib.jsontext import encode_indented
 from sampan.lib.text.flags import Flag, Flags

@@ -13,7 +13,7 @@ import re
 
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Callable
+from sampan.cli.type_hints import Callable
 from sampan.client.buildkit.calls import CONTROL_PREFIX, call_grpc
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.go.gotime import now_ns, parse_ns

@@ -16,9 +16,9 @@ from sampan.cli.commands.buildhistory.records import (
 )
 from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.client.buildkit.calls import CONTROL_PREFIX, call_grpc, stream_grpc
 from sampan.lib.go.gotime import format_ns
 from sampan.lib.jsontext import encode

@@ -25,7 +25,7 @@ from sampan.cli.building.sources import REMOTE_PREFIXES
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
-from sampan.cli.hints import Any, Mapping
+from sampan.cli.type_hints import Any, Mapping
 from sampan.errors import Unsupported
 from sampan.lib.jsontext import decode, encode_indented
 from sampan.lib.text.flags import Flag, Flags, parse

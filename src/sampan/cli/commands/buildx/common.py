@@ -1,7 +1,7 @@
 """Flags shared by `buildx` subcommands. They may come first: `buildx --builder x build .`"""
 
 from sampan.cli.context import Context
-from sampan.cli.hints import Sequence
+from sampan.cli.type_hints import Sequence
 from sampan.lib.text.flags import Flag, Flags, parse
 
 DEBUG_FLAG = Flag("-D, --debug", "No effect: messages are always shown in full", hidden=True)

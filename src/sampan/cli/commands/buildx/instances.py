@@ -12,7 +12,7 @@ import re
 from pathlib import Path
 
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.jsontext import NotJson, decode, encode

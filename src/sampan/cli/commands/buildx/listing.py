@@ -4,8 +4,8 @@ from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON_FLAGS, TIMEOUT_FLAG
 from sampan.cli.commands.buildx.instances import DEFAULT_BUILDER, DEFAULT_DRIVER, Builders
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.versions import BUILDKIT_VERSION

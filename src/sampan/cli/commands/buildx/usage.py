@@ -3,9 +3,9 @@
 from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON_FLAGS, TIMEOUT_FLAG, check_builder
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.lib.go.gotime import format_ns, parse_ns
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import NANOS, format_human_size

@@ -155,10 +155,10 @@ def _format_tree(
 
     Keys are sorted, and warnings are printed. The image digest flags apply as in `_format_project`.
     """
-    loaded = load_tree(_make_load_options(context, flags, names))
-    for warning in loaded.notes.warnings:
+    merged = load_tree(_make_load_options(context, flags, names))
+    for warning in merged.diagnostics.warnings:
         context.warn(warning)
-    tree = loaded.tree
+    tree = merged.tree
     if flags.get_bool("lock-image-digests") or flags.get_bool("resolve-image-digests"):
         tree = pin_tree(tree, context.cli)
     if flags.get_bool("lock-image-digests"):

@@ -59,9 +59,9 @@ class ComposeContext:
         """
         from sampan.compose.load.files import ProjectFileOptions
 
-        choices = ProjectFileOptions(**self._read_file_choices())
+        file_options = ProjectFileOptions(**self._read_file_options())
         try:
-            return choices.add_variables(self.environment, choices.files)
+            return file_options.add_variables(self.environment, file_options.files)
         except SampanError:
             return self.environment  # the error is reported when the files are loaded
 
@@ -69,7 +69,7 @@ class ComposeContext:
         """Return whether a COMPOSE_ variable is true."""
         return self.variables.get(name, "").lower() in TRUE_VALUES
 
-    def _read_file_choices(self) -> dict[str, Any]:
+    def _read_file_options(self) -> dict[str, Any]:
         """Return the arguments for ProjectFileOptions; `--workdir` is a fallback directory."""
         return {
             "files": self.flags.get_list("file"),
@@ -86,7 +86,7 @@ class ComposeContext:
         from sampan.compose.load.load import LoadOptions
 
         return LoadOptions(
-            **self._read_file_choices(),
+            **self._read_file_options(),
             project_name=self.flags.get_text("project-name"),
             profiles=self.flags.get_list("profile"),
             services=names,

@@ -161,10 +161,10 @@ def converge(
 
     The executor tracks the containers.
     """
-    apply, plan = make_convergence(context, project, display, options, flags).plan()
+    executor, plan = make_convergence(context, project, display, options, flags).plan()
     print_warnings(context, plan)
-    apply.run(plan)
-    return apply
+    executor.run(plan)
+    return executor
 
 
 def print_dry_run(context: ComposeContext, project: Project, options: UpOptions) -> int:
@@ -173,10 +173,10 @@ def print_dry_run(context: ComposeContext, project: Project, options: UpOptions)
     Also prints the downtime preview, the scheduled jobs to create, and the warnings.
     """
     with context.open_display() as display:
-        preview = make_convergence(context, project, display, options, Flags(())).plan_dry_run()
-    for action in (*preview.images, *preview.plan.actions):
+        dry_run = make_convergence(context, project, display, options, Flags(())).plan_dry_run()
+    for action in (*dry_run.images, *dry_run.plan.actions):
         context.println(str(action))
-    for line in preview.plan.forecast:
+    for line in dry_run.plan.preview:
         context.println(line)
     missing = [job.name for job in project.jobs.values() if job.schedule]
     if missing:
@@ -186,8 +186,8 @@ def print_dry_run(context: ComposeContext, project: Project, options: UpOptions)
         missing = [key for key in missing if key not in existing]
     for key in missing:
         context.println(f"create   job       {project.name}.{key}: it doesn't exist")
-    print_warnings(context, preview.plan)
-    return CHANGES_STATUS if preview.images or preview.plan.changes or missing else 0
+    print_warnings(context, dry_run.plan)
+    return CHANGES_STATUS if dry_run.images or dry_run.plan.changes or missing else 0
 
 
 def print_warnings(context: ComposeContext, plan: ProjectPlan) -> None:

@@ -75,7 +75,7 @@ class PlainProgress(StepDisplay):
         The compact form has single spaces, and drops the detail's `Error response from daemon: `
         prefix.
         """
-        if not event.near:
+        if not event.is_compact:
             return f" {event.subject}  {format_event(event)}"
         detail = event.detail.removeprefix("Error response from daemon: ")
         return f" {event.subject} {event.text} {detail}"
@@ -96,7 +96,7 @@ class JsonProgress(PlainProgress):
 
 class _Row(LightRecord):
     event: StepEvent
-    began_s: float
+    started_s: float
     ended_s: float = 0.0
 
 
@@ -187,7 +187,7 @@ class TerminalProgress(StepDisplay):
         symbol, colour = PHASE_SYMBOLS.get(
             event.phase, (SPINNER[self._frame % len(SPINNER)], YELLOW)
         )
-        elapsed_s = (row.ended_s or time.monotonic()) - row.began_s
+        elapsed_s = (row.ended_s or time.monotonic()) - row.started_s
         text = f" {format_event(event)}"
         time_text = f" {elapsed_s:.1f}s "
         text_width = max(self._columns - width - len(time_text) - 5, 8)

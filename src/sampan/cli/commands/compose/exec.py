@@ -51,7 +51,7 @@ def run_compose_attach(context: ComposeContext, flags: Flags, args: list[str]) -
             client,
             container.id,
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
-            lambda _waiting: None,
+            lambda _exit_wait: None,
             tty=tty,
             signals=flags.get_bool("sig-proxy") and not tty,
             exit_wait=ExitWait(client, container.id, condition=""),

@@ -110,14 +110,14 @@ class AttachedUp:
         previous = signal.signal(signal.SIGTERM, _raise_interrupt)
         try:
             with self._context.open_display() as display:
-                apply, plan = deployment.run(display, _select_before_attach)
+                executor, plan = deployment.run(display, _select_before_attach)
             if _is_rolling(plan):  # everything is already started: updates wait for dependencies
                 plan = ProjectPlan()
                 containers = list_containers(self._context.api, self._project.name)
-                apply.containers = ProjectContainers(
+                executor.containers = ProjectContainers(
                     container for container in containers if container.is_alive
                 )
-            self._attach_and_start(apply, plan)
+            self._attach_and_start(executor, plan)
         except KeyboardInterrupt:
             self._stop_gracefully("Gracefully Stopping... press Ctrl+C again to force")
             return INTERRUPTED_STATUS
@@ -126,51 +126,58 @@ class AttachedUp:
             self._monitor.close()
         return self._status if self._exit_code_from_status is None else self._exit_code_from_status
 
-    def _attach_and_start(self, apply: PlanExecutor, plan: ProjectPlan) -> None:
+    def _attach_and_start(self, executor: PlanExecutor, plan: ProjectPlan) -> None:
         """Attach to the containers, start them, and wait until they exit.
 
         Runs only the plan's starts and resumes, prints hook output, and starts the --watch watcher.
         """
-        members = [m for replicas in apply.containers.group_by_service().values() for m in replicas]
-        members = [member for member in members if member.service in self._project.services]
+        containers = [
+            m for replicas in executor.containers.group_by_service().values() for m in replicas
+        ]
+        containers = [
+            container for container in containers if container.service in self._project.services
+        ]
         self._short_names = {
-            member.id: strip_project(member.name, self._project.name) for member in members
+            container.id: strip_project(container.name, self._project.name)
+            for container in containers
         }
         self._monitor.listen()
         start_watcher = self._prepare_watcher()
-        self._attach(members)
-        self._running = {m.id: m.service for m in members if m.service in self._watched_services}
+        self._attach(containers)
+        self._running = {m.id: m.service for m in containers if m.service in self._watched_services}
         starts = _keep_actions(plan, ActionKind.START)
         self._pending_starts = {
-            apply.containers.resolve_id(action.key, action.name) for action in starts.actions
+            executor.containers.resolve_id(action.key, action.name) for action in starts.actions
         }
-        apply.on_hook_output = self._print_hook_line
+        executor.on_hook_output = self._print_hook_line
         with self._context.open_display() as display:
-            apply.set_progress(display)
-            apply.run(_keep_actions(plan, ActionKind.START, ActionKind.RESUME))
+            executor.set_progress(display)
+            executor.run(_keep_actions(plan, ActionKind.START, ActionKind.RESUME))
         start_watcher()
         self._handle_events()
         self._join_readers()
 
-    def _attach(self, members: Iterable[AwaitedContainer]) -> None:
+    def _attach(self, containers: Iterable[AwaitedContainer]) -> None:
         """Start printing the output of those containers whose services are shown.
 
         Prints "Attaching to ..." first. With --timestamps, follows the logs instead of attaching.
         """
-        attached = [member for member in members if member.service in self._attached_services]
+        attached = [
+            container for container in containers if container.service in self._attached_services
+        ]
         names = self._short_names
-        self._printer.register(names[member.id] for member in attached)
+        self._printer.register(names[container.id] for container in attached)
         if attached:
-            text = ", ".join(sorted(names[member.id] for member in attached))
+            text = ", ".join(sorted(names[container.id] for container in attached))
             self._context.println(f"Attaching to {text}")
-        for member in attached:
-            tty = self._project.services[member.service].tty
+        for container in attached:
+            tty = self._project.services[container.service].tty
             if self._flags.get_bool("timestamps"):
-                self._follow_log(member.id, names[member.id], since="")
+                self._follow_log(container.id, names[container.id], since="")
                 continue
-            hijacked = self._context.api.attach(member.id)
+            hijacked = self._context.api.attach(container.id)
             lines = read_streams(_receive_chunks(hijacked), framed=not tty)
-            self._start_output_thread(member.id, names[member.id], lines)
+            self._start_output_thread(container.id, names[container.id], lines)
 
     def _print_hook_line(self, container: str, line: str) -> None:
         """Print a hook's output line under the prefix `SHORT_NAME ->`."""
@@ -254,7 +261,7 @@ class AttachedUp:
         The exit time is always recorded, but only watched containers are reported. A container that
         will restart remains watched, and never aborts the command.
         """
-        self._exit_times[event.container] = event.moment
+        self._exit_times[event.container] = event.timestamp
         if event.container not in self._running:
             return False
         reader = self._readers.get(event.container)
@@ -264,7 +271,7 @@ class AttachedUp:
         is_final = has_exited_permanently(self._context.api, event.container)
         restarting = "" if is_final else " (restarting)"
         if event.service in self._attached_services:
-            self._printer.print_status(name, f"exited with code {event.status}{restarting}")
+            self._printer.print_status(name, f"exited with code {event.exit_code}{restarting}")
             self._print_diagnosis(event)
         if not is_final:
             self._readers.pop(event.container, None)
@@ -274,7 +281,7 @@ class AttachedUp:
 
     def _print_diagnosis(self, event: ContainerChange) -> None:
         """Print the cause of a service's first failure, if the engine knows it."""
-        if event.status and event.service not in self._diagnosed:
+        if event.exit_code and event.service not in self._diagnosed:
             self._diagnosed.add(event.service)
             if diagnosis := self._context.api.fetch_diagnosis(event.container):
                 self._context.err(f"{diagnosis}\n")
@@ -291,10 +298,10 @@ class AttachedUp:
         ):
             return False
         if event.service == exit_code_service and self._exit_code_from_status is None:
-            self._exit_code_from_status = event.status
-        if only_on_failure and not event.status:
+            self._exit_code_from_status = event.exit_code
+        if only_on_failure and not event.exit_code:
             return False
-        self._status = event.status
+        self._status = event.exit_code
         self._stop_gracefully("Aborting on container exit...")
         if exit_code_service and self._exit_code_from_status is None:
             self._exit_code_from_status = self._find_exit_status(exit_code_service)
@@ -346,7 +353,7 @@ class AttachedUp:
                 continue
             if self._running.pop(event.container, "") in self._attached_services:
                 name = strip_project(event.name, self._project.name)
-                self._printer.print_status(name, f"exited with code {event.status}")
+                self._printer.print_status(name, f"exited with code {event.exit_code}")
 
     def _stop_all(self) -> None:
         """Stop the named services' containers, or else all, in reverse dependency order."""

@@ -111,15 +111,15 @@ def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -
         return _print_dry_run(context, "start", stopped)
     with context.open_display("Starting") as display:
         options = ApplyOptions(parallel=context.parallel)
-        apply = PlanExecutor(
+        executor = PlanExecutor(
             context.api, project, ObservedProject(containers=all_containers), display, options
         )
-        apply.run(plan_starts(project, stopped))
+        executor.run(plan_starts(project, stopped))
         if flags.get_bool("wait"):
             timeout_s = flags.get_int("wait-timeout")
             selected = select_services(project, names, dependencies=False)
             wait_until_running(
-                context.api, selected, display, apply.containers.group_by_service(), timeout_s
+                context.api, selected, display, executor.containers.group_by_service(), timeout_s
             )
     return 0
 
@@ -143,17 +143,19 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
         return _print_dry_run(context, "restart", containers)
     with _open_operations(context, flags, "Restarting") as operations:
         waiter = ConditionWaiter(context.api, operations.progress)
-        members = ProjectContainers(list_containers(context.api, project.name)).group_by_service()
+        by_service = ProjectContainers(
+            list_containers(context.api, project.name)
+        ).group_by_service()
 
         def restart(container: ObservedContainer) -> None:
             service = project.get_all_services().get(container.service)
             if service is not None:
-                linked = {
+                dependencies = {
                     name: dependency
                     for name, dependency in service.depends_on.items()
                     if dependency.restart
                 }
-                waiter.wait_for_dependencies(service.name, linked, members)
+                waiter.wait_for_dependencies(service.name, dependencies, by_service)
             operations.restart(container)
 
         operations.run_in_dependency_order(containers, restart, limit=context.parallel)

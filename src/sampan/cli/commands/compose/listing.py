@@ -108,9 +108,9 @@ def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, st
     ]
 
 
-def _format_state_counts(members: list[ObservedContainer]) -> str:
+def _format_state_counts(containers: list[ObservedContainer]) -> str:
     """Return a summary such as "exited(1), running(2)"."""
-    states = sorted(member.state for member in members)
+    states = sorted(container.state for container in containers)
     return ", ".join(f"{state}({states.count(state)})" for state in dict.fromkeys(states))
 
 

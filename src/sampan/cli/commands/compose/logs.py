@@ -68,7 +68,7 @@ class ProjectLogFollower:
             if event.kind == STARTED:
                 self._handle_start(event)
                 continue
-            self._exit_times[event.container] = event.moment
+            self._exit_times[event.container] = event.timestamp
             if has_exited_permanently(self._context.api, event.container):
                 self._running.discard(event.container)
 

@@ -69,7 +69,8 @@ SUBCOMMANDS = {
     "watch": ("watch:WATCH", "Rebuild or refresh containers when files are updated"),
 }
 ALIASES = {"convert": "config"}
-WITHOUT_DRY_RUN = {"commit", "cp", "exec", "export", "watch"}  # they have effects, but no plan
+# They have effects, but no plan.
+COMMANDS_WITHOUT_DRY_RUN = {"commit", "cp", "exec", "export", "watch"}
 
 GLOBAL_FLAGS = (
     Flag("--all-resources", "Include all resources, even those not used by services"),
@@ -213,7 +214,7 @@ def _dispatch(context: Context, global_flags: Flags, args: list[str]) -> int:
             format_help(f"compose {name} {subcommand.usage}", SUBCOMMANDS[name][1], *sections)
         )
         return 0
-    if global_flags.get_bool(DRY_RUN_FLAG.name) and name in WITHOUT_DRY_RUN:
+    if global_flags.get_bool(DRY_RUN_FLAG.name) and name in COMMANDS_WITHOUT_DRY_RUN:
         raise Exit(1, f"{PROGRAM} compose {name} does not support --dry-run; nothing was done")
     if message := subcommand.find_arg_count_error(len(arguments)):
         raise FlagError(message)

@@ -136,13 +136,13 @@ class OneOffRun:
             else self._context.open_display("Creating")
         )
         with progress as display:
-            apply = converge(self._context, project, display, up_options, self._flags)
+            executor = converge(self._context, project, display, up_options, self._flags)
             if not self._flags.get_bool("no-deps"):
                 waiter = ConditionWaiter(self._context.api, display)
                 waiter.wait_for_dependencies(
-                    name, self._service.depends_on, apply.containers.group_by_service()
+                    name, self._service.depends_on, executor.containers.group_by_service()
                 )
-        return apply
+        return executor
 
     def create(self) -> str:
         """Bring up the service's dependencies, create the container, and return its id.
@@ -150,27 +150,27 @@ class OneOffRun:
         Also prints the engine's warnings, and copies injected secrets and configs into the
         container.
         """
-        apply = self.prepare()
+        executor = self.prepare()
         slug = os.urandom(SLUG_BYTES).hex()
         name = self._options.name or name_oneoff_container(self._project, self._service, slug)
         reference = get_service_image_name(self._project, self._service)
         image = observe_images(self._context.api, [reference]).get(reference)
-        service = resolve_references(self._service, apply.containers.map_ids())
+        service = resolve_references(self._service, executor.containers.map_ids())
         inputs = CreateInputs(
             slug=slug,
             name=name,
             config_hash=hash_resolved_service(service),
             image=image.id if image else "",
-            links=apply.containers.map_names(),
+            links=executor.containers.map_names(),
             aliases=self._options.use_aliases,
         )
-        body = make_oneoff_body(apply.project, service, self._options, inputs)
+        body = make_oneoff_body(executor.project, service, self._options, inputs)
         platform = choose_platform(self._project, service)
         response = self._context.api.create_container(name, platform, body)
         for warning in response.get("Warnings") or ():
             self._context.warn(warning)
         container = str(response["Id"])
-        inject_files(self._context.api, apply.project, service, container)
+        inject_files(self._context.api, executor.project, service, container)
         return container
 
     def start(self, container: str) -> None:
@@ -192,7 +192,7 @@ class OneOffRun:
                 client,
                 container,
                 ("stderr", "stdin", "stdout") if self._options.stdin else ("stderr", "stdout"),
-                lambda _waiting: self.start(container),
+                lambda _exit_wait: self.start(container),
                 tty=self._options.tty,
                 signals=not self._options.tty,
                 auto_remove=self._options.remove,

@@ -88,8 +88,8 @@ def _converge_detached(
     """
     deployment = Deployment(context, project, options, flags)
     with context.open_display() as display:
-        apply, _ = deployment.run(display)
-    for warning in apply.warnings:
+        executor, _ = deployment.run(display)
+    for warning in executor.warnings:
         context.warn(warning)
     return 0
 

@@ -4,7 +4,7 @@ from sampan.cli.attachment import Detached, ExitWait, attach_and_wait
 from sampan.cli.command import Command, Exit, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 

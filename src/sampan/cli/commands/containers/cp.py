@@ -18,7 +18,7 @@ from sampan.cli.commands.containers.cp_paths import (
 )
 from sampan.cli.commands.containers.lifecycle import container_path as api_path
 from sampan.cli.context import Context
-from sampan.cli.hints import Iterator
+from sampan.cli.type_hints import Iterator
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response
 from sampan.lib.text.flags import Flag, Flags

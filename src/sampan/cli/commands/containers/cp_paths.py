@@ -51,7 +51,7 @@ def get_base_name(path: str) -> str:
     return posixpath.basename(path)
 
 
-def is_written_as_directory(path: str) -> bool:
+def has_directory_suffix(path: str) -> bool:
     """Return whether the path is "." or ends in "/" or "/."."""
     return path.endswith(("/", "/.")) or path == "."
 
@@ -74,7 +74,7 @@ def plan_copy(source: CopySource, target: CopyTarget) -> tuple[str, str]:
         return target.path, ""
     if target.exists and source.is_directory:
         raise Exit(1, "cannot copy directory")
-    if not target.exists and not source.is_directory and is_written_as_directory(target.path):
+    if not target.exists and not source.is_directory and has_directory_suffix(target.path):
         raise Exit(1, "no such directory")
     path = target.path.removesuffix("/.").rstrip("/") or "/"
     return posixpath.dirname(path) or ("/" if path.startswith("/") else "."), posixpath.basename(
@@ -104,7 +104,7 @@ def stat_local_target(path: str) -> CopyTarget:
 
     Follows symlinks, and makes the path absolute.
     """
-    absolute = os.path.abspath(path) + ("/" if is_written_as_directory(path) else "")
+    absolute = os.path.abspath(path) + ("/" if has_directory_suffix(path) else "")
     try:
         path_stat = os.stat(absolute)
     except FileNotFoundError:
@@ -123,14 +123,14 @@ def stat_local_source(path: str, *, follow: bool) -> CopySource:
     Raises Exit if the path is missing, or if it has such a suffix but is not a directory.
     """
     try:
-        path_stat = os.stat(path) if follow or is_written_as_directory(path) else os.lstat(path)
+        path_stat = os.stat(path) if follow or has_directory_suffix(path) else os.lstat(path)
     except NotADirectoryError:
         raise Exit(1, "not a directory") from None
     except OSError as error:
         absolute = os.path.join(os.getcwd(), path)
         raise Exit(1, f"lstat {absolute}: {format_os_error(error)}") from error
     is_directory = stat.S_ISDIR(path_stat.st_mode)
-    if is_written_as_directory(path) and not is_directory:
+    if has_directory_suffix(path) and not is_directory:
         raise Exit(1, "not a directory")
     return CopySource(path, is_directory=is_directory)
 

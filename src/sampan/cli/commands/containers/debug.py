@@ -35,8 +35,8 @@ def run_debug(context: Context, flags: Flags, args: list[str]) -> int:
     run = SingleRequestRun(client, client.hijack("/sampan/debug", [("name", name)], request))
     try:
         process = run.read_message()
-        for notice in process["Warnings"]:
-            context.err(f"{notice}\n")
+        for warning in process["Warnings"]:
+            context.err(f"{warning}\n")
         return run.stream_until_exit(
             process["Id"], tty=tty, stdin=True, detach_keys=detach_keys, resource="exec"
         )

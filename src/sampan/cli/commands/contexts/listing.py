@@ -5,9 +5,9 @@ from sampan.cli.commands.contexts.subcommands import DEFAULT_DESCRIPTION
 from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.context import Context
 from sampan.cli.contexts import list_contexts, read_context
-from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key, shorten
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
 

@@ -13,7 +13,7 @@ from sampan.cli.contexts import (
     check_name,
     read_context,
 )
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.client.transport import EngineAddress
 from sampan.lib.text.flags import Flag, Flags
 

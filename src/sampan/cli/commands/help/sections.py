@@ -52,7 +52,7 @@ def _format_label(name: str) -> str:
     """Format a label with an example value, followed by its description, values and default."""
     text = texts.LABEL_TEXTS[name]
     definition = KNOWN_LABELS[PREFIX + name]
-    values = ", ".join(filter(None, [*definition.words, definition.form]))
+    values = ", ".join(filter(None, [*definition.choices, definition.syntax]))
     explanation = f"{text.meaning} Values: {values}"
     explanation += f" (default {text.default})." if text.default else "."
     lines = textwrap.wrap(explanation, WIDTH - len(_INDENT), break_on_hyphens=False)

@@ -5,10 +5,10 @@ import time
 from sampan.cli.command import Command
 from sampan.cli.commands.images.tags import image_path
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_size, shorten, shorten_id
 from sampan.cli.output import Listing
 from sampan.cli.references import make_platform_query
+from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flag, Flags
 
 TYPE_NAME = "*image.historyContext"

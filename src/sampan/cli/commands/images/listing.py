@@ -2,9 +2,9 @@
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import format_human_size

@@ -12,9 +12,9 @@ U: a container uses it. The columns and their trailing spaces match Docker's.
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.hints import Any, Iterator, Mapping
 from sampan.cli.human import format_size, shorten_id
 from sampan.cli.terminal import get_size
+from sampan.cli.type_hints import Any, Iterator, Mapping
 from sampan.lib.text.flags import Flags
 
 Item = dict[str, Any]

@@ -140,20 +140,20 @@ async def _push(
     Manifests that are already in a repository are not copied. Each step is printed to stderr.
     """
     for target in {tag.name: tag for tag in tags}.values():
-        for entry, number in combined.parts:
+        for entry, number in combined.entries:
             if references[number].name != target.name:
                 digest = entry["digest"]
                 context.err(f"copying {digest} from {references[number]} to {target.name}\n")
                 await images.copy(digest, references[number], target)
     for tag in tags:
-        context.err(f"pushing {combined.entry['digest']} to {tag}\n")
-        await images.push_manifest(tag, combined.data, combined.entry["mediaType"])
+        context.err(f"pushing {combined.descriptor['digest']} to {tag}\n")
+        await images.push_manifest(tag, combined.data, combined.descriptor["mediaType"])
 
 
 def _write_metadata(path: str, combined: CombinedIndex, tags: list[Reference]) -> None:
     """Write the new image's descriptor and repository names to a JSON file."""
     document = {
-        "containerimage.descriptor": combined.entry,
+        "containerimage.descriptor": combined.descriptor,
         "image.name": ",".join(sorted({tag.name for tag in tags})),
     }
     Path(path).write_text(encode_indented(document, "  "), encoding="utf-8")

@@ -31,7 +31,7 @@ _ANNOTATION = re.compile(r"(?:([\w-]+)(?:\[([^\]]*)\])?:)?([^=]+)=(.*)", re.DOTA
 class IndexSource:
     """An image or index: its descriptor (with a platform if it is an image), and its bytes."""
 
-    entry: DescriptorJson
+    descriptor: DescriptorJson
     data: bytes
 
 
@@ -39,9 +39,9 @@ class IndexSource:
 class CombinedIndex:
     """The new index. `entries` are the manifests to copy, each with the number of its source."""
 
-    entry: DescriptorJson
+    descriptor: DescriptorJson
     data: bytes
-    parts: Sequence[tuple[DescriptorJson, int]]
+    entries: Sequence[tuple[DescriptorJson, int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,7 @@ def combine(
     list, and the annotations are ignored. A single source that nothing changes keeps its bytes,
     unless it is an image and `prefer_index` is set.
     """
-    first = sources[0].entry
+    first = sources[0].descriptor
     keeps_bytes = len(sources) == 1 and not annotations and (is_index(first) or not prefer_index)
     entries_by_digest = dict(_list_entries(sources))
     entries = [entry for entry, _ in entries_by_digest.values()]
@@ -115,7 +115,9 @@ def _list_entries(
 ) -> Iterator[tuple[str, tuple[DescriptorJson, int]]]:
     """Yield the digest, descriptor and source number of each image in the sources."""
     for number, source in enumerate(sources):
-        inner = decode(source.data)["manifests"] if is_index(source.entry) else [source.entry]
+        inner = (
+            decode(source.data)["manifests"] if is_index(source.descriptor) else [source.descriptor]
+        )
         for entry in inner:
             yield entry["digest"], (dict(entry), number)
 

@@ -3,7 +3,6 @@
 from sampan.cli.batch import for_each
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_bool,
     format_labels,
@@ -13,6 +12,7 @@ from sampan.cli.human import (
     shorten_id,
 )
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote

@@ -4,8 +4,8 @@ from sampan.cli.command import Command
 from sampan.cli.commands.inspect import PRETTY_FLAGS, print_objects_or_pretty
 from sampan.cli.commands.nodes.subcommands import node_path, resolve_self
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_label_lines, format_utc
+from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flags
 from sampan.lib.units import format_binary_size
 

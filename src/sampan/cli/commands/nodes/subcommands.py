@@ -3,8 +3,8 @@
 from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Document
 from sampan.cli.runflags.checks import parse_label
+from sampan.cli.type_hints import Document
 from sampan.client.api import Client
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags

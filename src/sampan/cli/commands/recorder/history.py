@@ -6,8 +6,8 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.recorder.status import call_recorder, print_if_formatted
 from sampan.cli.commands.system.events import read_time_query
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.terminal import get_size
+from sampan.cli.type_hints import Any
 from sampan.lib.go.gotime import format_ns, parse_ns, parse_since_until_ns
 from sampan.lib.text.flags import Flags
 from sampan.wire.recorder.formatting import (

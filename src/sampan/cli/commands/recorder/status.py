@@ -9,9 +9,9 @@ from itertools import groupby
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.system.events import read_time_query
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.output import render_document
 from sampan.cli.terminal import get_size
+from sampan.cli.type_hints import Any
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder import formatting

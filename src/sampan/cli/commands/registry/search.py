@@ -3,9 +3,9 @@
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header
-from sampan.cli.hints import Any
 from sampan.cli.human import shorten
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.lib.jsontext import decode
 from sampan.lib.text.flags import Flag, Flags

@@ -15,7 +15,7 @@ import time
 
 from sampan.cli.command import PROGRAM, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any, Document, TextIO
+from sampan.cli.type_hints import Any, Document, TextIO
 from sampan.client.api import encode_filters
 
 POLL_INTERVAL_S = 0.2

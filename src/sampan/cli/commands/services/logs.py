@@ -6,9 +6,9 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.ps import IdResolver, format_task_name
 from sampan.cli.commands.services.subcommands import service_path
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import SHORT_ID_LENGTH
 from sampan.cli.streams import STDERR, SYSTEM_ERROR
+from sampan.cli.type_hints import Any
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags

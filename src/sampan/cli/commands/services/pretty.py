@@ -4,8 +4,8 @@ from sampan.cli.command import Command
 from sampan.cli.commands.inspect import PRETTY_FLAGS, print_objects_or_pretty
 from sampan.cli.commands.services.subcommands import service_path
 from sampan.cli.context import Context
-from sampan.cli.hints import Any, Document
 from sampan.cli.human import format_age, parse_seconds
+from sampan.cli.type_hints import Any, Document
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote

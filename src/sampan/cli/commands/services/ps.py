@@ -4,9 +4,9 @@ import time
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any, Iterable
 from sampan.cli.human import SHORT_ID_LENGTH, make_natural_key, parse_seconds, shorten
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any, Iterable
 from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote

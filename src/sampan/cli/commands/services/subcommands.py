@@ -3,9 +3,9 @@
 from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Document
 from sampan.cli.serviceflags.table import CREATE as CREATE_FLAGS
 from sampan.cli.serviceflags.table import UPDATE as UPDATE_FLAGS
+from sampan.cli.type_hints import Document
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.errors import SampanError

@@ -70,11 +70,11 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
     _create_networks(context, project)
     for kind in ("secret", "config"):
         _deploy_files(context, project, kind)
-    changed = _deploy_services(context, flags, project, policy)
+    service_ids = _deploy_services(context, flags, project, policy)
     if not flags.get_bool("detach"):
         from sampan.cli.commands.services.convergence import wait_until_converged
 
-        for identifier in changed:
+        for identifier in service_ids:
             wait_until_converged(context, identifier, quiet=flags.get_bool("quiet"), is_update=True)
     return 0
 

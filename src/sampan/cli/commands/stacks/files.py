@@ -46,7 +46,7 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
     options = make_load_options(context, flags, name)
     loaded = load_tree(replace(options, normalise=False))
     if (unsupported := find_unsupported_key(loaded.tree)) is not None:
-        raise loaded.notes.locate_error(unsupported)
+        raise loaded.diagnostics.locate_error(unsupported)
     project = load_project(replace(options, normalise=normalise))
     for warning in project.warnings:
         if "`version` is obsolete" not in warning:  # it is not obsolete for stacks

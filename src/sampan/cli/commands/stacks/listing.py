@@ -4,9 +4,9 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.listing import LIST_FLAGS, print_services
 from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, print_tasks
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.compose.stack.container import NAMESPACE_LABEL
 from sampan.compose.stack.objects import list_stack_objects

@@ -4,7 +4,7 @@ import time
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 from sampan.compose.stack.container import NAMESPACE_LABEL

@@ -6,7 +6,7 @@ from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.commands.swarm.settings_flags import SETTINGS_FLAGS, apply_settings
 from sampan.cli.commands.swarm.tokens import format_join_command, format_unlock_notice
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flag, Flags
 
 DEFAULT_LISTEN_ADDRESS = "0.0.0.0:2377"

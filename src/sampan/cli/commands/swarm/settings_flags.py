@@ -1,6 +1,6 @@
 """The swarm's settings as flags of `swarm init` and `swarm update`."""
 
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flag, Flags
 
 _INVALID_FIELD_MESSAGE = "invalid field '{}' must be a key=value pair"

@@ -2,7 +2,7 @@
 
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
+from sampan.cli.type_hints import Any
 from sampan.client.api import Client
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags

@@ -7,7 +7,6 @@ from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.inspect import PRETTY_FLAGS, print_objects_or_pretty
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_age,
     format_label_lines,
@@ -20,6 +19,7 @@ from sampan.cli.human import (
 )
 from sampan.cli.output import Listing
 from sampan.cli.runflags.checks import parse_label
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags

@@ -5,9 +5,9 @@ from sampan.cli.commands.containers import listing as containers
 from sampan.cli.commands.images import listing as images
 from sampan.cli.commands.volumes import listing as volumes
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing, parse_template, render_template, unescape
+from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import format_human_size
 

@@ -5,8 +5,8 @@ import sys
 from sampan.cli.bcrypt import hash_password
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.output import LIST_FORMAT, Listing
+from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
 from sampan.wire.extensions import features

@@ -6,8 +6,8 @@ import time
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.output import TEMPLATE_STATUS, render_template, unescape
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import encode

@@ -2,10 +2,10 @@
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_bool
 from sampan.cli.main import get_version
 from sampan.cli.output import render_document
+from sampan.cli.type_hints import Any
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import format_binary_size, format_human_duration

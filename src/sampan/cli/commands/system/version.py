@@ -4,9 +4,9 @@ import os
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.main import get_version
 from sampan.cli.output import render_document
+from sampan.cli.type_hints import Any
 from sampan.client.api import API_VERSION
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode

@@ -2,9 +2,9 @@
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.hints import Any
 from sampan.cli.human import format_labels, make_label_getter, make_label_heading, make_natural_key
 from sampan.cli.output import Listing
+from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import format_human_size

@@ -45,20 +45,20 @@ from sampan.engine.builds.buildkit.worker import WorkerDescription
 from sampan.engine.builds.caches import CacheOption
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.rpc.connection import Handler
 from sampan.wire.buildkit.common import Definition
 from sampan.wire.buildkit.control import CacheEntry, SolveRequest
 
 
-class Bridge(Collaborator, kw_only=True):
+class Bridge(BaseComponent, kw_only=True):
     """Runs frontends and LLB definitions; `allowed` are the grantable entitlements.
 
     `make_methods` is the function from gateway/methods.py.
     """
 
     jobs: BuildJobs
-    posted: PostedUploads
+    posted_uploads: PostedUploads
     worker: WorkerDescription
     make_methods: Callable[["Bridge", WorkerDescription, str], Mapping[str, Handler]]
     allowed: frozenset[str] = DEFAULT_ALLOWED
@@ -87,8 +87,8 @@ class Bridge(Collaborator, kw_only=True):
         """Run the requested frontend, and then the SBOM generator if there is one.
 
         The built-in frontend delegates to the image that `# syntax=` names. Stores the restricted
-        attributes in `build`. Raises Unsupported, NotGrantable, NotEntitled, CallFailed, and an
-        input's deferred failure.
+        attributes in `build`. Raises Unsupported, EntitlementNotAllowed, EntitlementNotGranted,
+        CallFailed, and an input's deferred failure.
         """
         self.deferred.raise_if_failed(inputs.values())
         build.attributes = attributes = self._apply_restrictions(build, attributes)
@@ -98,16 +98,16 @@ class Bridge(Collaborator, kw_only=True):
         else:
             call = build.make_call(await self._solve_inputs(build, inputs))
             result = await build.run_task(
-                build_dockerfile, self.jobs, self.posted, frontend, attributes, call
+                build_dockerfile, self.jobs, self.posted_uploads, frontend, attributes, call
             )
-            if custom := result.other:
+            if custom := result.delegate:
                 frontend_attributes = {
                     **attributes,
                     "source": custom.name,
                     "cmdline": custom.command,
                 }
                 result = await self._run_image(build, custom.name, frontend_attributes, inputs)
-        if (build_info := result.facts) is None or not build_info.attested.generator:
+        if (build_info := result.attestation_inputs) is None or not build_info.options.generator:
             return result
         images = [
             state.image for state in result.platforms.values() or [result.state] if state.image
@@ -115,9 +115,9 @@ class Bridge(Collaborator, kw_only=True):
         call = build.make_call({})
         host = parse_host_settings(attributes)
         scans = await build.run_task(
-            run_generator, self.jobs, build_info.attested, images, call, host
+            run_generator, self.jobs, build_info.options, images, call, host
         )
-        return replace(result, facts=replace(build_info, scans=scans))
+        return replace(result, attestation_inputs=replace(build_info, scans=scans))
 
     def _apply_restrictions(
         self, build: RunningBuild, attributes: Mapping[str, str]
@@ -125,7 +125,7 @@ class Bridge(Collaborator, kw_only=True):
         """Return the attributes with the build's limits and cache namespace applied.
 
         A client's own request for host networking adds that entitlement to the build. A frontend's
-        request requires the entitlement. Raises NotGrantable, NotEntitled.
+        request requires the entitlement. Raises EntitlementNotAllowed, EntitlementNotGranted.
         """
         if attributes.get(NETWORK_MODE) == "host":
             if build.is_frontend:
@@ -133,12 +133,12 @@ class Bridge(Collaborator, kw_only=True):
             else:
                 check_grants([NETWORK_HOST], self.allowed)
                 build.entitlements |= {NETWORK_HOST}
-        space = (
+        namespace_args = (
             {f"{BUILD_ARG_PREFIX}{NAMESPACE_ARGUMENT}": build.cache_namespace}
             if build.cache_namespace
             else {}
         )
-        return {**attributes, **build.limits, **space}
+        return {**attributes, **build.limits, **namespace_args}
 
     async def _solve_inputs(
         self, build: RunningBuild, inputs: Mapping[str, Definition]
@@ -186,14 +186,14 @@ class Bridge(Collaborator, kw_only=True):
         if result.state.image is None:
             return result
         build_info = AttestationInputs(
-            attested=attested,
+            options=attested,
             bases={},
             filename=attributes.get("filename", "") or DEFAULT_DOCKERFILE,
-            text="",
+            dockerfile_text="",
             attributes=attributes,
-            begun_ns=started_ns,
+            started_ns=started_ns,
         )
-        return replace(result, facts=build_info)
+        return replace(result, attestation_inputs=build_info)
 
     async def run_definition(
         self, build: RunningBuild, definition: Definition, imports: Sequence[CacheEntry] = ()

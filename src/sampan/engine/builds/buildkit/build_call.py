@@ -33,9 +33,9 @@ class BuildCall(Struct, frozen=True, kw_only=True):
     cache_paths: frozenset[str] = frozenset()  # paths of the caches that the client specified
     policy: str = ""  # the session that evaluates the source policy
     uploads: SessionUploads | None = None
-    keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces
+    retain_snapshot: Callable[[SnapshotKey], None] | None = None  # see Workspaces
     host: HostSettings = field(default_factory=HostSettings)  # for LLB definitions
-    space: str = ""  # see builder/cache/namespace.py
+    cache_namespace: str = ""  # see builder/cache/namespace.py
 
 
 class CustomFrontend(Struct, frozen=True):
@@ -51,12 +51,12 @@ class FrontendResult(Struct, frozen=True):
     state: ImageState = field(default_factory=ImageState)
     epoch_ns: int | None = None
     metadata: Mapping[str, bytes] = field(default_factory=dict)
-    answers: Mapping[str, str] = field(default_factory=dict)
+    response: Mapping[str, str] = field(default_factory=dict)
     platforms: Mapping[Platform, ImageState] = field(
         default_factory=dict
     )  # if several were requested
-    facts: AttestationInputs | None = None  # input for attestations
-    other: CustomFrontend | None = None  # the frontend to delegate to
+    attestation_inputs: AttestationInputs | None = None  # input for attestations
+    delegate: CustomFrontend | None = None  # the frontend to delegate to
     steps: tuple[SolvedStep, ...] = ()  # of a definition, for build caches
     is_llb: bool = False  # the client supplies the image config when it returns this result
 
@@ -70,12 +70,12 @@ class BuildResult(Struct, frozen=True, kw_only=True):
     images: Mapping[Platform, Image]
     by_platform: bool = False
     reference: str = ""
-    facts: AttestationInputs | None = None
+    attestation_inputs: AttestationInputs | None = None
     epoch_ns: int | None = None
 
     @property
     def attested(self) -> bool:
-        return self.facts is not None and bool(self.facts.attested)
+        return self.attestation_inputs is not None and bool(self.attestation_inputs.options)
 
     @property
     def is_index(self) -> bool:

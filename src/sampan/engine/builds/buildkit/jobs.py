@@ -37,12 +37,12 @@ from sampan.engine.builds.caches import INLINE, LOCAL, CacheOption
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import SampanError
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.store.images import Image
 from sampan.wire.containers import HostSettings
 
 
-class BuildJob(Collaborator, kw_only=True):
+class BuildJob(BaseComponent, kw_only=True):
     """The resources of one job. Everything on `stack` is released when the job ends."""
 
     builds: Builds
@@ -59,7 +59,7 @@ class BuildJob(Collaborator, kw_only=True):
         self, imports: Sequence[ImportedCache] = (), base_images: dict[str, Image] | None = None
     ) -> Builder:
         """Return a builder that also uses the caches `imports`, and fills `base_images`."""
-        namespace = self.call.space
+        namespace = self.call.cache_namespace
         policy = self.policy
         return self.builds.make_builder(
             self.credentials,
@@ -80,12 +80,12 @@ class BuildJob(Collaborator, kw_only=True):
     ) -> tuple[StepTools, Solver]:
         """Return the tools and solver for non-Dockerfile steps; they close when the job ends."""
         spec = BuildSpec(
-            build_args={NAMESPACE_ARGUMENT: self.call.space},
+            build_args={NAMESPACE_ARGUMENT: self.call.cache_namespace},
             host=host,
-            lent=self.client_secrets,
+            secrets=self.client_secrets,
             entitlements=self.call.entitlements,
             hostname=DEFAULT_HOSTNAME,
-            keep=self.call.keep,
+            keep=self.call.retain_snapshot,
         )
         builder = self.make_builder(imports)
         opened = builder.open_solver(spec, downloader=self.downloader, scratch=self.scratch)

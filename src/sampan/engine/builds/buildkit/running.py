@@ -112,8 +112,8 @@ class RunningBuild:
             ),
             policy=self.policy_session,
             uploads=self.uploads,
-            keep=self.failed_steps.keep if self.failed_steps is not None else None,
-            space=self.cache_namespace,
+            retain_snapshot=self.failed_steps.keep if self.failed_steps is not None else None,
+            cache_namespace=self.cache_namespace,
             host=parse_host_settings(self.limits),
         )
 

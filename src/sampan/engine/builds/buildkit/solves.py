@@ -29,7 +29,7 @@ from sampan.engine.builds.caches import check_targets
 from sampan.errors import NotFound, SampanError, Unsupported
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import await_completion
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.rpc.calls import make_status
 from sampan.store.attestations import PREDICATE_ANNOTATION, STATEMENT_MEDIA_TYPE
 from sampan.wire.buildkit.common import Code, Status
@@ -37,7 +37,7 @@ from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord
 
 
-class Solves(Collaborator, kw_only=True):
+class Solves(BaseComponent, kw_only=True):
     bridge: Bridge
     exporter: ResultExporter
     history: BuildHistory
@@ -148,8 +148,8 @@ class Solves(Collaborator, kw_only=True):
             solved = await build.returned
         if solved is None:
             return {}
-        build.provenance = solved.facts
-        metadata = {**solved.answers, **await self.bridge.export_caches(build, solved)}
+        build.provenance = solved.attestation_inputs
+        metadata = {**solved.response, **await self.bridge.export_caches(build, solved)}
         if solved.state.image is None:
             return {name: value.decode() for name, value in solved.metadata.items()}
         states = solved.platforms or {solved.state.image.spec.platform: solved.state}
@@ -161,7 +161,7 @@ class Solves(Collaborator, kw_only=True):
             },
             by_platform=bool(solved.platforms),
             reference=request.Ref,
-            facts=solved.facts,
+            attestation_inputs=solved.attestation_inputs,
             epoch_ns=solved.epoch_ns,
         )
         response = await self.exporter.export(

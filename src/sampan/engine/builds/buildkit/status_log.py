@@ -12,7 +12,7 @@ from functools import partial
 
 from msgspec import Struct, field
 
-from sampan.engine.builds.backpressure import ReaderPace
+from sampan.engine.builds.backpressure import ReaderBackpressure
 from sampan.wire.buildkit.control import StatusResponse
 
 MAX_RETAINED_BYTES = 4 << 20
@@ -24,9 +24,9 @@ _UPDATE_OVERHEAD_BYTES = 256  # overhead counted per update
 class _Reader(Struct, eq=False):
     """A watcher's position: `index` counts updates from the log's start, `offset` is in bytes."""
 
-    update: int
+    index: int
     offset: int
-    pace: ReaderPace = field(default_factory=ReaderPace)
+    backpressure: ReaderBackpressure = field(default_factory=ReaderBackpressure)
 
 
 class StatusLog:
@@ -64,7 +64,7 @@ class StatusLog:
     async def wait_for_readers(self) -> None:
         """Wait while a watcher is far behind, unless it has stalled."""
         for reader in list(self._readers):
-            await reader.pace.wait_while(partial(self._is_behind, reader))
+            await reader.backpressure.wait_while(partial(self._is_behind, reader))
 
     async def watch(self) -> AsyncIterator[StatusResponse]:
         """Yield all retained updates, then new ones, until the build ends.
@@ -75,14 +75,14 @@ class StatusLog:
         self._readers.add(reader)
         try:
             while True:
-                if reader.update < self._first_index:  # unread updates were dropped
-                    reader.update = self._first_index
+                if reader.index < self._first_index:  # unread updates were dropped
+                    reader.index = self._first_index
                     reader.offset = self._written_bytes - self._retained_bytes
-                if reader.update - self._first_index < len(self._updates):
-                    update, size = self._updates[reader.update - self._first_index]
-                    reader.update += 1
+                if reader.index - self._first_index < len(self._updates):
+                    update, size = self._updates[reader.index - self._first_index]
+                    reader.index += 1
                     reader.offset += size
-                    reader.pace.record_read()
+                    reader.backpressure.record_read()
                     yield update
                 elif self._closed:
                     return
@@ -90,7 +90,7 @@ class StatusLog:
                     await self._changed.wait()
         finally:
             self._readers.remove(reader)
-            reader.pace.record_read()
+            reader.backpressure.record_read()
 
     def _is_behind(self, reader: _Reader) -> bool:
         """Return whether an active reader has more than `MAX_UNREAD_BYTES` left to read."""

@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from sampan.builder import progress
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.builder.progress import Changed, Reason
+from sampan.builder.progress import ChangedInput, MissReason
 from sampan.engine.builds.buildkit.failures import format_failure
 from sampan.engine.builds.buildkit.frontends.lint import make_rule_url
 from sampan.engine.builds.buildkit.status_log import StatusLog
@@ -151,7 +151,7 @@ class Vertices:
         self._count = 0
         self._default_stage = StageVertices(self)
         self._stages = [self._default_stage]
-        self.last: VertexProgress | None = None  # the vertex that gets warnings
+        self.last_vertex: VertexProgress | None = None  # the vertex that gets warnings
         self.where: SourceRange | None = None  # the running or failed instruction
         self.failed = False
         self.source: SourceInfo | None = None  # the Dockerfile
@@ -168,7 +168,7 @@ class Vertices:
         unique = f"{self._reference}\0{self._count}\0{name}".encode()
         digest = digest or f"sha256:{hashlib.sha256(unique).hexdigest()}"
         vertex = VertexProgress(self._log, digest, name, inputs or [])
-        self.last = self.last or vertex
+        self.last_vertex = self.last_vertex or vertex
         return vertex
 
     def __call__(self, event: progress.Event) -> None:
@@ -189,7 +189,7 @@ class Vertices:
         for stage in self._stages:
             stage.fail(message)
 
-    def add_lint_warning(self, warning: progress.LintFound) -> None:
+    def add_lint_warning(self, warning: progress.LintReported) -> None:
         """Warn "RULE: MESSAGE (line N)", with the source lines and the rule's documentation URL."""
         line = warning.where.first_line
         text = f"{warning.rule}: {warning.message}" + (f" (line {line})" if line else "")
@@ -214,7 +214,7 @@ class Vertices:
         if source_range is not None:
             ranges = [Range(Position(source_range.first_line), Position(source_range.last_line))]
         warning = VertexWarning(
-            vertex=self.last.digest if self.last else "",
+            vertex=self.last_vertex.digest if self.last_vertex else "",
             level=1,
             short=text.encode(),
             detail=[detail.encode()] if detail else [],
@@ -223,8 +223,8 @@ class Vertices:
             ranges=ranges,
         )
         self.add_warning(warning)
-        if self.last is not None:
-            self.last.resend_completion()
+        if self.last_vertex is not None:
+            self.last_vertex.resend_completion()
 
 
 class StageVertices:
@@ -247,7 +247,7 @@ class StageVertices:
                 self._start(event)
             case progress.UserNotice(is_warning=True):
                 self._owner.warn(event.text)
-            case progress.LintFound():
+            case progress.LintReported():
                 self._owner.add_lint_warning(event)
             case progress.StepResult():
                 self._finish()
@@ -277,16 +277,16 @@ class StageVertices:
         self._source_range = event.where
         if not self._owner.failed:
             self._owner.where = event.where
-        if event.place:
+        if event.prefix:
             inputs = [self._last_digest] if self._last_digest else []
-            prefix = event.place
+            prefix = event.prefix
             if self._owner.platform:
                 prefix = f"[{self._owner.platform} {prefix.removeprefix('[')}"
             self._step = self._owner.start_vertex(
                 f"{prefix} {event.text}".strip(), inputs, event.digest
             )
             self._last_digest = self._step.digest
-            self._owner.last = self._step
+            self._owner.last_vertex = self._step
 
     def _finish(self) -> None:
         """Mark the current step, if any, as done."""
@@ -316,7 +316,7 @@ class StageVertices:
                 step.output(event.data, is_stderr=event.is_stderr)
             case progress.UserNotice():
                 step.output(event.text.encode())
-            case progress.Pulling():
+            case progress.PullProgress():
                 _show_pull(step, event.message)
 
 
@@ -340,18 +340,18 @@ def _show_pull(step: VertexProgress, message: Mapping[str, Any]) -> None:
 MAX_REASONS_SHOWN = 5
 
 _REASON_TEMPLATES = {
-    Changed.BASE: "base image {name} changed",
-    Changed.SOURCE: "{name}, which files come from, changed",
-    Changed.FILE_ADDED: "file {name} added",
-    Changed.FILE_CHANGED: "file {name} changed",
-    Changed.FILE_REMOVED: "file {name} removed",
-    Changed.ARGUMENT: "build argument {name} changed",
-    Changed.ENVIRONMENT: "environment variable {name} changed",
-    Changed.SETTING: "{name} changed",
+    ChangedInput.BASE: "base image {name} changed",
+    ChangedInput.SOURCE: "{name}, which files come from, changed",
+    ChangedInput.FILE_ADDED: "file {name} added",
+    ChangedInput.FILE_CHANGED: "file {name} changed",
+    ChangedInput.FILE_REMOVED: "file {name} removed",
+    ChangedInput.ARGUMENT: "build argument {name} changed",
+    ChangedInput.ENVIRONMENT: "environment variable {name} changed",
+    ChangedInput.SETTING: "{name} changed",
 }
 
 
-def format_cache_miss(reasons: Sequence[Reason]) -> str:
+def format_cache_miss(reasons: Sequence[MissReason]) -> str:
     """Return the reasons for a cache miss as one line: "file app/x.py changed, ...".
 
     Shows at most five, followed by "and N more".
@@ -363,7 +363,7 @@ def format_cache_miss(reasons: Sequence[Reason]) -> str:
     return ", ".join(descriptions)
 
 
-def _format_reason(reason: Reason) -> str:
+def _format_reason(reason: MissReason) -> str:
     """Describe one reason for a cache miss, with the old and the new value if known."""
     template = _REASON_TEMPLATES.get(reason.changed)
     text = (

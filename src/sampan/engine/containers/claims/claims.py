@@ -38,7 +38,7 @@ from sampan.errors import Conflict, NotFound
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.volumes.mount_sources import DataLocation
 from sampan.volumes.store import VolumeStore
 
@@ -60,11 +60,11 @@ class DataClaim(Struct, eq=False):
 
     mode: ClaimMode
     purpose: str
-    places: Sequence[DataLocation]
+    sources: Sequence[DataLocation]
     containers: Collection[str] = ()  # IDs of containers covered regardless of their mounts
     # Whether the claim also covers containers that mount the data read-only.
-    by_readers: bool = False
-    despite: Collection[str] = ()  # IDs of containers whose updates are not waited for
+    includes_readers: bool = False
+    ignored_updates: Collection[str] = ()  # IDs of containers whose updates are not waited for
     holder: object = field(default_factory=asyncio.current_task)
 
     def conflicts_with(self, other: "DataClaim") -> bool:
@@ -73,7 +73,9 @@ class DataClaim(Struct, eq=False):
         if ClaimMode.ALONE not in modes and modes != {ClaimMode.COPY}:
             return False
         return any(
-            source.overlaps(other_source) for source in self.places for other_source in other.places
+            source.overlaps(other_source)
+            for source in self.sources
+            for other_source in other.sources
         )
 
 
@@ -102,7 +104,7 @@ class DataHeldOpen(Conflict):
 class UnrestoredData(Struct, frozen=True):
     """A volume or bind mount that the restore of `backup` has yet to write."""
 
-    place: DataLocation
+    location: DataLocation
     backup: str
     is_running: bool
 
@@ -112,7 +114,7 @@ class DataNotRestored(Conflict):
         state = "is still running" if data.is_running else "has failed"
         advice = "wait for it" if data.is_running else "run it again"
         super().__init__(
-            f"{_describe_source(data.place)} isn't restored yet: "
+            f"{_describe_source(data.location)} isn't restored yet: "
             f"the restore of backup {data.backup} {state}",
             hint=f"{advice}, or give it up with `sampan restore --abort`",
         )
@@ -127,7 +129,7 @@ def _describe_source(source: DataLocation) -> str:
     return source.name if source.name.startswith("/") else f"volume {source.name}"
 
 
-class DataClaims(Collaborator, kw_only=True):
+class DataClaims(BaseComponent, kw_only=True):
     registry: ContainerRegistry
     starts: StartTracker
     users: DataUsers
@@ -175,7 +177,9 @@ class DataClaims(Collaborator, kw_only=True):
         update must not freeze its own containers. Raises Conflict if the wait exceeds `timeout_s`,
         and Unsupported if the engine cannot pause containers.
         """
-        claim = DataClaim(ClaimMode.STILL, "copied", sources, containers, despite=ignored_updates)
+        claim = DataClaim(
+            ClaimMode.STILL, "copied", sources, containers, ignored_updates=ignored_updates
+        )
         self._freeze_waiters.append(claim.holder)
         self.starts.wake_waiters()
         try:
@@ -197,8 +201,8 @@ class DataClaims(Collaborator, kw_only=True):
         """
         async with self.freeze_writers(sources, ignored_updates=ignored_updates) as hold:
             yield
-        if hold.broken:
-            raise (HoldInterrupted if hold.is_overtaken else Conflict)(hold.broken)
+        if hold.failure:
+            raise (HoldInterrupted if hold.is_interrupted else Conflict)(hold.failure)
 
     @asynccontextmanager
     async def claim_exclusive(
@@ -217,7 +221,7 @@ class DataClaims(Collaborator, kw_only=True):
         container uses the data, and DataClaimed if a conflicting claim outlasts `timeout_s`.
         """
         claim = DataClaim(
-            ClaimMode.ALONE, purpose, sources, excluded_ids, by_readers=swaps_directories
+            ClaimMode.ALONE, purpose, sources, excluded_ids, includes_readers=swaps_directories
         )
         await self._wait_until_grantable(claim, timeout_s)
         with self._register_claim(claim):
@@ -278,15 +282,15 @@ class DataClaims(Collaborator, kw_only=True):
         for other in filter(claim.conflicts_with, self._claims):
             # A copy that waits for an update to finish must not block that update's revert. The
             # copy scans all files again, so it treats the revert like any other write.
-            is_in_place = claim.mode is ClaimMode.ALONE and not claim.by_readers
+            is_in_place = claim.mode is ClaimMode.ALONE and not claim.includes_readers
             if is_in_place and other.holder in self._freeze_waiters:
                 continue
             overlapping = (
-                source for source in claim.places if any(map(source.overlaps, other.places))
+                source for source in claim.sources if any(map(source.overlaps, other.sources))
             )
             return DataClaimed(next(overlapping), other.purpose)
         if claim.mode is ClaimMode.STILL:
-            busy = self.users.list_updating(include_draining=True).difference(claim.despite)
+            busy = self.users.list_updating(include_draining=True).difference(claim.ignored_updates)
             busy.update(self._pending_stops.values())
             for container in self.registry.list_all():
                 is_busy = container.id in busy or container.id in self.starts
@@ -309,7 +313,7 @@ class DataClaims(Collaborator, kw_only=True):
         """Return whether the claim applies to the container, by ID or by its cached mounts."""
         mounts = self.users.get_cached_mounts(container)
         return container.id in claim.containers or affects_sources(
-            claim.places, mounts, include_readers=claim.by_readers
+            claim.sources, mounts, include_readers=claim.includes_readers
         )
 
     # --- the containers' side ---------------------------------------------------------------------
@@ -352,7 +356,7 @@ class DataClaims(Collaborator, kw_only=True):
         """Return the first unrestored data that the container's cached mounts read or write."""
         mounts = self.users.get_cached_mounts(container)
         for data in self.unrestored:
-            if affects_sources([data.place], mounts, include_readers=True):
+            if affects_sources([data.location], mounts, include_readers=True):
                 return data
         return None
 
@@ -440,9 +444,10 @@ def make_claims(
 
 def _add_writers(writers: dict[str, str], successor: Container) -> Container:
     """Return the successor with `writers` added, if it tracks writers; existing entries win."""
-    succession = successor.succession
-    if succession is None or succession.other_writers is None:
+    replacement = successor.succession
+    if replacement is None or replacement.other_writers is None:
         return successor
     return replace(
-        successor, succession=replace(succession, other_writers=writers | succession.other_writers)
+        successor,
+        succession=replace(replacement, other_writers=writers | replacement.other_writers),
     )

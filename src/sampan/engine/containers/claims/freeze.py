@@ -30,8 +30,8 @@ class Hold(Struct, eq=False):
 
     select: Callable[[Container], bool]
     pids: dict[ContainerId, int] = field(default_factory=dict)
-    broken: str = ""
-    is_overtaken: bool = False  # the failure was caused by a stop
+    failure: str = ""
+    is_interrupted: bool = False  # the failure was caused by a stop
 
 
 class Freezes:
@@ -73,8 +73,8 @@ class Freezes:
         async with self._lock:
             for hold in self._holds:
                 if container.id in hold.pids:
-                    hold.broken = f"{container.name} was stopped during the pause"
-                    hold.is_overtaken = True
+                    hold.failure = f"{container.name} was stopped during the pause"
+                    hold.is_interrupted = True
             await self._thaw(container.id)
 
     async def _freeze(self, hold: Hold) -> None:
@@ -96,7 +96,7 @@ class Freezes:
                     if container.id not in self._frozen and not container.state.paused:
                         await self._pause(container)
                     if container.id in self._failed:  # perhaps for an overlapping hold
-                        hold.broken = f"{container.name} couldn't be paused"
+                        hold.failure = f"{container.name} couldn't be paused"
 
     async def _pause(self, container: Container) -> None:
         """Store one container's `frozen` flag, and freeze it.

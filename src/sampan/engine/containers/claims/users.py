@@ -18,7 +18,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.starts import StartTracker
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.volumes.location_snapshots import LocationSnapshots
 from sampan.volumes.mount_sources import DataLocation, resolve_location
 from sampan.volumes.store import VolumeStore
@@ -29,7 +29,7 @@ RESOLVE_TIMEOUT_S = 2.0  # timeout for resolving a path; the unresolved path is 
 class ResolvedDataMount(Struct, frozen=True):
     """One mount of a container, with its resolved source."""
 
-    place: DataLocation
+    location: DataLocation
     destination: str
     is_writable: bool
 
@@ -46,15 +46,15 @@ def affects_sources(
     keep showing the old files if the directory were swapped.
     """
     return any(
-        source.overlaps(mount.place)
+        source.overlaps(mount.location)
         if mount.is_writable
-        else include_readers and source.contains(mount.place.path)
+        else include_readers and source.contains(mount.location.path)
         for source in sources
         for mount in mounts
     )
 
 
-class DataUsers(Collaborator, kw_only=True):
+class DataUsers(BaseComponent, kw_only=True):
     registry: ContainerRegistry
     starts: StartTracker
     workers: Workers
@@ -102,7 +102,7 @@ class DataUsers(Collaborator, kw_only=True):
         if (
             is_active
             and cached
-            and all(mount.place.has_files and not mount.place.is_remote for mount in cached)
+            and all(mount.location.has_files and not mount.location.is_remote for mount in cached)
         ):
             return cached
         return await self.resolve_mounts(container)
@@ -119,17 +119,17 @@ class DataUsers(Collaborator, kw_only=True):
         sources: dict[Path, DataLocation] = {}
         for container in containers:
             for mount in await self.list_mounts(container):
-                if mount.is_writable and mount.place.has_files:
-                    sources.setdefault(mount.place.path, mount.place)
+                if mount.is_writable and mount.location.has_files:
+                    sources.setdefault(mount.location.path, mount.location)
         return list(sources.values())
 
     async def has_shared_data(self, first: Container, second: Container) -> bool:
         """Return whether two containers mount overlapping data, and one of them may write."""
         first_mounts = await self.list_mounts(first)
         second_mounts = await self.list_mounts(second)
-        second_writes = affects_sources([mount.place for mount in first_mounts], second_mounts)
+        second_writes = affects_sources([mount.location for mount in first_mounts], second_mounts)
         return second_writes or affects_sources(
-            [mount.place for mount in second_mounts], first_mounts
+            [mount.location for mount in second_mounts], first_mounts
         )
 
     # --- a source's users -------------------------------------------------------------------------

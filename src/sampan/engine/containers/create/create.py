@@ -417,7 +417,7 @@ class Creator(ContainerOperation, kw_only=True):
         for image_id in {container.image_id for container in containers} - {resolve.NO_IMAGE}:
             self.images.get(Digest(image_id))  # raises if it was pruned after planning
         for container in containers:
-            self.paths.home(container.id).mkdir(parents=True, mode=0o710)
+            self.paths.container_dir(container.id).mkdir(parents=True, mode=0o710)
         self.rootfs.prepare({container.id: container.chain_id for container in containers})
         return [container for container in containers if self._needs_populating(container)]
 

@@ -219,16 +219,16 @@ def _plan_read_only_mounts(target: Container) -> tuple[list[MountPlan], list[str
     """
     plans = []
     omissions = []
-    for point in target.mounts:
-        source = Path(point.source)
+    for mount in target.mounts:
+        source = Path(mount.source)
         # Sockets and devices remain writable in a read-only mount.
-        if point.type == "bind" and not (source.is_dir() or source.is_file()):
+        if mount.type == "bind" and not (source.is_dir() or source.is_file()):
             reason = "is a socket or another special file" if source.exists() else "does not exist"
-            omissions.append(f"{point.destination} is not mounted, because {source} {reason}.")
+            omissions.append(f"{mount.destination} is not mounted, because {source} {reason}.")
             continue
         read_only = replace(
-            point,
-            rw=point.rw and point.type == "tmpfs",
+            mount,
+            rw=mount.rw and mount.type == "tmpfs",
             read_only_below=True,
             mode="",
             propagation="",

@@ -59,7 +59,7 @@ class Archives(ContainerOperation, kw_only=True):
             return await self.workers.run(_stat, root, path, name_or_id)
 
     async def get(
-        self, name_or_id: str, path: str, outlet: DirectSink | None = None
+        self, name_or_id: str, path: str, sink: DirectSink | None = None
     ) -> tuple[PathStat, AsyncIterator[bytes]]:
         """Return a path's description and a tar stream of it.
 
@@ -68,10 +68,10 @@ class Archives(ContainerOperation, kw_only=True):
         """
         container = self.registry.get(name_or_id)
         path_stat = await self.stat(name_or_id, path)
-        return path_stat, self._read(container, path, outlet)
+        return path_stat, self._read(container, path, sink)
 
     async def _read(
-        self, container: Container, path: str, outlet: DirectSink | None
+        self, container: Container, path: str, sink: DirectSink | None
     ) -> AsyncIterator[bytes]:
         """Yield a path of the container as a tar stream, then publish "archive-path".
 
@@ -90,7 +90,7 @@ class Archives(ContainerOperation, kw_only=True):
                     lambda out: write_path(
                         dir_fd, name, out, as_name=archive_name, include=include, ids=ids
                     ),
-                    outlet,
+                    sink,
                 )
                 async for chunk in chunks:
                     yield chunk
@@ -153,7 +153,7 @@ class Archives(ContainerOperation, kw_only=True):
         # Docker Compose copies again before each start.
         if 0 < len(buffer) <= injected.MAX_ARCHIVE_BYTES:
             files = await self.workers.run(injected.unpack_files, bytes(buffer), owner)
-            home = self.paths.home(container.id)
+            home = self.paths.container_dir(container.id)
             is_new = not container.state.started_ns
             await self.workers.run(injected.save_files, home, files, may_add=is_new)
         self.publish(container, "extract-to-dir")
@@ -191,9 +191,9 @@ def _make_kernel_file_filter(path: Path, archive_name: str) -> Callable[[str], b
     `archive_name` is the name of `path` in the archive.
     """
     excluded = tuple(directory for directory in _KERNEL_DIRS if not str(path).startswith(directory))
-    top = str(path).rstrip("/")
+    prefix = str(path).rstrip("/")
     start = len(archive_name.rstrip("/"))
-    return lambda name: not f"{top}{name[start:]}".startswith(excluded)
+    return lambda name: not f"{prefix}{name[start:]}".startswith(excluded)
 
 
 def _check_directory(root: Path, path: str, container: str) -> None:

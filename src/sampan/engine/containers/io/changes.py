@@ -81,16 +81,14 @@ class Changes(ContainerOperation, kw_only=True):
             if change.path.lstrip("/") not in placeholders
         ]
 
-    def export(self, name_or_id: str, outlet: DirectSink | None = None) -> AsyncIterator[bytes]:
+    def export(self, name_or_id: str, sink: DirectSink | None = None) -> AsyncIterator[bytes]:
         """Return the root file system as a tar stream, which publishes `export` when complete.
 
         Raises NoSuchContainer at once.
         """
-        return self._export(self.registry.get(name_or_id), outlet)
+        return self._export(self.registry.get(name_or_id), sink)
 
-    async def _export(
-        self, container: Container, outlet: DirectSink | None
-    ) -> AsyncIterator[bytes]:
+    async def _export(self, container: Container, sink: DirectSink | None) -> AsyncIterator[bytes]:
         """Yield the container's file system as a tar stream, then publish "export".
 
         Raises NoSuchContainer if the container is removed meanwhile.
@@ -98,7 +96,7 @@ class Changes(ContainerOperation, kw_only=True):
         with self._raise_if_removed(container):
             ids = self.remapping.get_id_map(container)
             async with self.rootfs.mounted(container.id) as root:
-                tree = stream_from_thread(lambda out: write_tree(root, out, ids=ids), outlet)
+                tree = stream_from_thread(lambda out: write_tree(root, out, ids=ids), sink)
                 async for chunk in tree:
                     yield chunk
         self.publish(container, "export")

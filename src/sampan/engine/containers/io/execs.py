@@ -62,7 +62,7 @@ class _Exec(Struct):
     config: ExecCreate
     keys: bytes
     run_started_ns: int  # identifies the container run that the exec belongs to
-    kept_s: float = RETENTION_S
+    retention_s: float = RETENTION_S
     expiry: asyncio.TimerHandle | None = None
     pid: int = 0
     exit_code: int | None = None
@@ -182,7 +182,7 @@ class Execs(ContainerOperation, kw_only=True):
         except BaseException as error:
             execution.exit_code = error.exit_code if isinstance(error, LaunchFailed) else 126
             execution.finished.set()
-            self._expire_after(execution, execution.kept_s)
+            self._expire_after(execution, execution.retention_s)
             if isinstance(error, LaunchFailed) and error.exit_code in {126, 127}:
                 hint = await self._explain_failure(execution, container, error)
                 raise InvalidArgument(error.message, hint=hint) from error
@@ -254,7 +254,7 @@ class Execs(ContainerOperation, kw_only=True):
         """Wait for an exec process, record its exit code, schedule expiry, publish "exec_die"."""
         execution.exit_code = await task.wait()
         execution.finished.set()
-        self._expire_after(execution, execution.kept_s)
+        self._expire_after(execution, execution.retention_s)
         self._publish(execution, "exec_die", exitCode=str(execution.exit_code))
 
     async def _wait_for_exit_code(self, execution: _Exec) -> None:
@@ -263,7 +263,7 @@ class Execs(ContainerOperation, kw_only=True):
         Also resets the exec's expiry timer. A timeout is not an error.
         """
         # A slow reader gets here long after the exit.
-        self._expire_after(execution, execution.kept_s)
+        self._expire_after(execution, execution.retention_s)
         with suppress(TimeoutError):
             async with asyncio.timeout(EXIT_CODE_TIMEOUT_S):
                 await execution.finished.wait()
@@ -297,7 +297,7 @@ class Execs(ContainerOperation, kw_only=True):
             async with asyncio.timeout(PROBE_START_TIMEOUT_S) as timeout:
                 request = ExecCreate(Cmd=list(argv), AttachStdout=True, AttachStderr=True)
                 execution = self._get(await self.create(container.id, request))
-                execution.kept_s = PROBE_RETENTION_S
+                execution.retention_s = PROBE_RETENTION_S
                 start_task = asyncio.ensure_future(self.start(execution.id, ExecStart()))
                 session = await shield(start_task)
                 assert session is not None

@@ -26,22 +26,26 @@ _FILENAME = "injected.json"
 _MTIME_TOLERANCE_NS = 300 * NANOS
 
 
-def read_files(home: Path) -> list[InjectedFile]:
+def read_files(container_dir: Path) -> list[InjectedFile]:
     """Return the files saved in a container's directory; empty if there are none."""
     try:
-        return msgspec.json.decode((home / _FILENAME).read_bytes(), type=list[InjectedFile])
+        return msgspec.json.decode(
+            (container_dir / _FILENAME).read_bytes(), type=list[InjectedFile]
+        )
     except FileNotFoundError:
         return []
 
 
-def save_files(home: Path, files: Sequence[InjectedFile], *, may_add: bool = True) -> None:
+def save_files(container_dir: Path, files: Sequence[InjectedFile], *, may_add: bool = True) -> None:
     """Save files atomically, replacing earlier versions; add new paths only if `may_add`.
 
     Other saved files are retained. If there is nothing to save, nothing is written.
     """
-    saved = {file.Path: file for file in read_files(home)}
+    saved = {file.Path: file for file in read_files(container_dir)}
     if changed := {file.Path: file for file in files if may_add or file.Path in saved}:
-        write_atomic(home / _FILENAME, msgspec.json.encode(list((saved | changed).values())))
+        write_atomic(
+            container_dir / _FILENAME, msgspec.json.encode(list((saved | changed).values()))
+        )
 
 
 def unpack_files(archive: bytes, owner: tuple[int, int] | None) -> list[InjectedFile]:

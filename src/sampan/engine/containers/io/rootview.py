@@ -52,8 +52,8 @@ class RootViews(ContainerOperation, kw_only=True):
                 os.close(root_fd)
             return
         files = [] if writing else self._list_network_files(container)
-        with ExitStack() as pins:
-            mount = partial(self._mount_view, container, files, pins)
+        with ExitStack() as idmap_stack:
+            mount = partial(self._mount_view, container, files, idmap_stack)
             async with self.rootfs.open_view(container.id, mount, writing=writing) as view:
                 try:
                     yield view
@@ -61,16 +61,16 @@ class RootViews(ContainerOperation, kw_only=True):
                     await self.workers.run(_remove_view, view)
 
     def _mount_view(
-        self, container: Container, files: Sequence[MountPoint], pins: ExitStack, root: Path
+        self, container: Container, files: Sequence[MountPoint], idmap_stack: ExitStack, root: Path
     ) -> Path:
         """Mount a view of the container's root with its mounts, and return its path.
 
         Blocks. Also creates the runtime's placeholders in `root`. With a user namespace, volumes
-        are id-mapped until `pins` is closed.
+        are id-mapped until `idmap_stack` is closed.
         """
         userns = self.remapping.get_userns(container.host)
         if userns and self.volumes:
-            map_mount = partial(self.volumes.map_mount, userns, pins)
+            map_mount = partial(self.volumes.map_mount, userns, idmap_stack)
             container = replace(container, mounts=tuple(map(map_mount, container.mounts)))
         with act_as(userns.ids.root if userns else None):
             create_placeholders(root)  # needed even before the first run

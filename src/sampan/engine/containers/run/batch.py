@@ -28,7 +28,7 @@ from sampan.engine.containers.run.start import ContainerStarter
 from sampan.errors import InvalidArgument, NotModified
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.ids import ContainerId
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.wire.containers import CreateRequest
 
 MAX_BATCH_SIZE = 16  # maximum batch size; the first batches are smaller, so starts begin early
@@ -53,7 +53,7 @@ class BatchEvent(Struct, frozen=True):
     failure: Exception | None = None
 
 
-class BatchStarter(Collaborator, kw_only=True):
+class BatchStarter(BaseComponent, kw_only=True):
     registry: ContainerRegistry
     creator: Creator
     starter: ContainerStarter

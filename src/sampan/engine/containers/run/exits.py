@@ -74,15 +74,15 @@ class ExitHandler(ContainerOperation, kw_only=True):
             decision = self.restarts.decide(
                 previous, exit_code=status.code, now_ns=status.exited_ns
             )
-            is_held = self.restarts.is_suspended(identifier)
-            auto_remove = previous.auto_remove and not decision.restart and not is_held
-            is_requested = previous.state.manually_stopped or is_held
-            run_end = ContainerRunExit(
+            is_suspended = self.restarts.is_suspended(identifier)
+            auto_remove = previous.auto_remove and not decision.restart and not is_suspended
+            is_requested = previous.state.manually_stopped or is_suspended
+            run_exit = ContainerRunExit(
                 status, is_requested, self.live.has_attached_client(identifier), is_recorded
             )
             if task and is_recorded and status.code and not (is_requested or status.oom_killed):
                 symptom = Symptom(SymptomKind.EXITED, status.code)
-                run_end = replace(run_end, diagnosis=await self.live.diagnose(previous, symptom))
+                run_exit = replace(run_exit, diagnosis=await self.live.diagnose(previous, symptom))
             with span("end.commit"):
                 updated, saved = await self._commit(
                     previous, status, decision, in_memory=auto_remove
@@ -93,9 +93,9 @@ class ExitHandler(ContainerOperation, kw_only=True):
             self.live.tasks.pop(identifier, None)
             steps = [self.resources.disconnect(previous)]
             if previous.auto_remove or previous.control_labels.get(TRASH) == "false":
-                self.events.record_exit(previous, run_end)
+                self.events.record_exit(previous, run_exit)
             else:
-                steps.append(self._record_exit_with_logs(previous, run_end))
+                steps.append(self._record_exit_with_logs(previous, run_exit))
             if auto_remove:
                 steps.append(self.deleter.delete_record(updated, volumes=True))
             try:
@@ -103,7 +103,7 @@ class ExitHandler(ContainerOperation, kw_only=True):
                     await gather_all(*steps)
             finally:
                 self.live.notify_exit(
-                    identifier, WaitOutcome(status.code, diagnosis=run_end.diagnosis)
+                    identifier, WaitOutcome(status.code, diagnosis=run_exit.diagnosis)
                 )
             await self._clean_up(previous, updated, task, saved=saved, auto_remove=auto_remove)
         return decision
@@ -157,10 +157,12 @@ class ExitHandler(ContainerOperation, kw_only=True):
         log.info(fields("container.exited", id=previous.id, code=status.code, **policy))
         return result
 
-    async def _record_exit_with_logs(self, container: Container, run_end: ContainerRunExit) -> None:
+    async def _record_exit_with_logs(
+        self, container: Container, run_exit: ContainerRunExit
+    ) -> None:
         """Record the exit with the last log lines, before a removal can delete the log."""
         lines = await self.logs.read_last(container, RECORDED_LOG_LINES)
-        self.events.record_exit(container, replace(run_end, lines=lines))
+        self.events.record_exit(container, replace(run_exit, lines=lines))
 
     def _publish_die(self, previous: Container, updated: Container, status: ExitStatus) -> None:
         """Publish `die`, preceded by `oom` if an OOM kill has not been reported yet.

@@ -17,7 +17,7 @@ from sampan.engine.containers.io.session import ProcessSession
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.wait import NEXT_EXIT, REMOVED, Waiter, WaitHandle
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.wire.containers import CreateRequest
 
 
@@ -26,8 +26,8 @@ class AttachedRun(Struct, frozen=True):
 
     created: CreatedContainer
     session: ProcessSession | None
-    removes_itself: bool
-    _ticket: WaitHandle
+    auto_remove: bool
+    _wait_handle: WaitHandle
     _starter: ContainerStarter
     _exit: asyncio.Future[WaitOutcome]  # has the diagnosis, which the outcome of a removal does not
 
@@ -40,26 +40,26 @@ class AttachedRun(Struct, frozen=True):
         try:
             await self._starter.start(self.created.id)
         except Exception:
-            if self.removes_itself:
-                await self._ticket.result()
+            if self.auto_remove:
+                await self._wait_handle.result()
             raise
 
     async def wait(self) -> WaitOutcome:
         """Wait for the exit, and with `--rm` for the removal; include the exit's diagnosis."""
-        outcome = await self._ticket.result()
+        outcome = await self._wait_handle.result()
         if self._exit.done():
             return replace(outcome, diagnosis=self._exit.result().diagnosis)
         return outcome
 
     async def aclose(self) -> None:
         """Cancel the waits and close the session; the container is not stopped or removed."""
-        self._ticket.cancel()
+        self._wait_handle.cancel()
         self._exit.cancel()
         if self.session is not None:
             await self.session.aclose()
 
 
-class ForegroundRunner(Collaborator, kw_only=True):
+class ForegroundRunner(BaseComponent, kw_only=True):
     creator: Creator
     attacher: ContainerAttacher
     waiter: Waiter

@@ -47,7 +47,7 @@ class HealthChecks(ContainerOperation, kw_only=True):
     """Runs a loop of probes for each running container that has a health check."""
 
     execs: Execs
-    get_reactions: Callable[[], UnhealthyActions]  # lazy, because Stopper depends on this class
+    get_actions: Callable[[], UnhealthyActions]  # lazy, because Stopper depends on this class
     probes: int = 0  # total for all containers since daemon startup
     failed_probes: int = 0
     _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict)
@@ -191,7 +191,7 @@ class HealthChecks(ContainerOperation, kw_only=True):
 
         A container that is already stopped or removed is not an error.
         """
-        reactions = self.get_reactions()
+        reactions = self.get_actions()
         try:
             with caused_by(HEALTH_CHECK):  # not persistent: must not outlast the reaction
                 match reaction:

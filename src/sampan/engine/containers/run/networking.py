@@ -120,8 +120,8 @@ class Networking(ContainerOperation, kw_only=True):
             userns = self.remapping.get_userns(container.host)
             pending_sandbox = NewSandbox(
                 dns=tuple(container.host.Dns or ()),
-                sees_rules=_can_change_firewall(container.host),
-                make=userns.create_netns if userns else None,
+                iptables_visible=_can_change_firewall(container.host),
+                factory=userns.create_netns if userns else None,
             )
             sandbox = str(self.service.get_sandbox_path(container.id))
         networks: dict[str, NetworkMembership] = {}
@@ -136,8 +136,8 @@ class Networking(ContainerOperation, kw_only=True):
             await self.service.create_sandbox(
                 container.id,
                 dns=pending_sandbox.dns,
-                sees_rules=pending_sandbox.sees_rules,
-                factory=pending_sandbox.make,
+                iptables_visible=pending_sandbox.iptables_visible,
+                factory=pending_sandbox.factory,
             )
         ports = (
             ()
@@ -262,7 +262,7 @@ class Networking(ContainerOperation, kw_only=True):
             endpoints,  # may be empty; the container can still join others
             container.ports,
             dns=tuple(container.host.Dns or ()),
-            sees_rules=_can_change_firewall(container.host),
+            iptables_visible=_can_change_firewall(container.host),
         )
 
     def publish_event(

@@ -26,8 +26,8 @@ class Pauser(ContainerOperation):
         Conflict (not running, restarting, paused already), and Unsupported if this engine cannot
         pause.
         """
-        settled = await self.live.starts.get_after_start(self.registry, name_or_id)
-        async with self._lock_when_unclaimed(settled.id) as container:
+        target = await self.live.starts.get_after_start(self.registry, name_or_id)
+        async with self._lock_when_unclaimed(target.id) as container:
             if not container.state.running:
                 raise NotRunning(container.id)
             if container.state.restarting:

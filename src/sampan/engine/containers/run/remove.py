@@ -183,7 +183,7 @@ def _is_prunable(container: Container, filters: Filters, before_ns: int | None) 
         and not is_reconnecting(container)
         and (before_ns is None or container.created_ns < before_ns)
         and filters.match_labels(container.labels)
-        and filters.match_no_labels(container.labels)
+        and filters.match_negated_labels(container.labels)
     )
 
 

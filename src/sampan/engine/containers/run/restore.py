@@ -60,7 +60,7 @@ class Restorer(ContainerOperation, kw_only=True):
         running: set[ContainerId] = set()
         starts: list[tuple[Container, RestartDecision]] = []
         trashed = await self.starter.deleter.trash.recover()
-        await self.workers.run(self._recreate_homes)
+        await self.workers.run(self._recreate_container_dirs)
         for container in self.registry.list_all():
             if self._update_paths(container) is not container:
                 await self.registry.update_in_memory(container.id, self._update_paths)
@@ -89,7 +89,8 @@ class Restorer(ContainerOperation, kw_only=True):
     def _update_paths(self, container: Container) -> Container:
         """Return the record with current log and volume paths; the data root may have moved."""
         log_path = (
-            container.log_path and f"{self.paths.homes}/{container.id}/{container.id}-json.log"
+            container.log_path
+            and f"{self.paths.containers_dir}/{container.id}/{container.id}-json.log"
         )
         if log_path == container.log_path and not container.mounts:
             return container
@@ -232,17 +233,17 @@ class Restorer(ContainerOperation, kw_only=True):
 
     # --- leftovers --------------------------------------------------------------------------------
 
-    def _recreate_homes(self) -> None:
+    def _recreate_container_dirs(self) -> None:
         """Recreate container directories lost in a power failure; they are never synced.
 
         A directory that can't be created is skipped.
         """
-        self.paths.homes.mkdir(parents=True, exist_ok=True, mode=0o711)
-        existing = {home.name for home in self.paths.homes.iterdir()}
+        self.paths.containers_dir.mkdir(parents=True, exist_ok=True, mode=0o711)
+        existing = {home.name for home in self.paths.containers_dir.iterdir()}
         for container in self.registry.list_all():
             if container.id not in existing:
                 with suppress(OSError):  # a full disk must not block the other containers
-                    self.paths.home(container.id).mkdir(exist_ok=True, mode=0o710)
+                    self.paths.container_dir(container.id).mkdir(exist_ok=True, mode=0o710)
 
     def _remove_orphans(self, running: set[ContainerId], trashed: set[str]) -> None:
         """Remove unused mounts, snapshots, container directories and anonymous volumes.
@@ -259,7 +260,7 @@ class Restorer(ContainerOperation, kw_only=True):
                 continue
             if is_container_key(snapshot.key) and snapshot.key not in trashed:
                 snapshots.remove(snapshot.key)
-        for home in self.paths.homes.iterdir():
+        for home in self.paths.containers_dir.iterdir():
             if home.name not in self.registry and home.name not in trashed:
                 shutil.rmtree(home, ignore_errors=True)
         owners = {container.id for container in self.registry.list_all()}

@@ -60,8 +60,8 @@ class RootFilesystems(ContainerOperation, kw_only=True):
 
     snapshots: Snapshotter
     group: int  # host gid of the remapped root, which needs access to the mounts
-    is_shifted: Callable[[ContainerId], bool]
-    _users: dict[ContainerId, int] = field(default_factory=dict)
+    is_id_mapped: Callable[[ContainerId], bool]
+    _ref_counts: dict[ContainerId, int] = field(default_factory=dict)
     # Containers whose root is mounted read-only.
     _read_only: set[ContainerId] = field(default_factory=set)
     _locks: KeyedLocks = field(default_factory=KeyedLocks)
@@ -87,11 +87,11 @@ class RootFilesystems(ContainerOperation, kw_only=True):
 
         The lock must be held.
         """
-        if not self._users.get(identifier):
+        if not self._ref_counts.get(identifier):
             await self.workers.run(self._mount, identifier, volatile, writing)
         elif writing and identifier in self._read_only:
             await self.workers.run(self._make_writable, identifier)
-        self._users[identifier] = self._users.get(identifier, 0) + 1
+        self._ref_counts[identifier] = self._ref_counts.get(identifier, 0) + 1
         return self.paths.rootfs(identifier)
 
     async def release(self, identifier: ContainerId) -> None:
@@ -101,16 +101,16 @@ class RootFilesystems(ContainerOperation, kw_only=True):
 
     async def _release(self, identifier: ContainerId) -> None:
         """Drop a reference, and unmount the root after the last one. The lock must be held."""
-        remaining = self._users.get(identifier, 0) - 1
+        remaining = self._ref_counts.get(identifier, 0) - 1
         if remaining > 0:
-            self._users[identifier] = remaining
+            self._ref_counts[identifier] = remaining
         elif remaining == 0:
-            del self._users[identifier]
+            del self._ref_counts[identifier]
             await self.workers.run(self._unmount, identifier)
 
     def adopt(self, identifier: ContainerId) -> None:
         """Count a running container as the user of the mount that an earlier daemon made."""
-        self._users[identifier] = 1
+        self._ref_counts[identifier] = 1
 
     @asynccontextmanager
     async def mounted(self, identifier: ContainerId) -> AsyncIterator[Path]:
@@ -145,13 +145,13 @@ class RootFilesystems(ContainerOperation, kw_only=True):
     async def remove(self, identifier: ContainerId) -> None:
         """Unmount even if in use, and delete the container's snapshot and directory. Idempotent."""
         async with self._locks.hold(identifier):
-            mounted = self._users.pop(identifier, 0) > 0
+            mounted = self._ref_counts.pop(identifier, 0) > 0
             await self.workers.run(self._remove, identifier, mounted)
 
     async def force_unmount(self, identifier: ContainerId) -> None:
         """Unmount even if in use, but retain the writable layer."""
         async with self._locks.hold(identifier):
-            if self._users.pop(identifier, 0) > 0:
+            if self._ref_counts.pop(identifier, 0) > 0:
                 await self.workers.run(self._unmount, identifier)
 
     def remove_leftovers(self, running: set[ContainerId]) -> None:
@@ -179,7 +179,7 @@ class RootFilesystems(ContainerOperation, kw_only=True):
 
     def _create_docker_compat_files(self, identifier: ContainerId) -> None:
         """Create the `mount-id` and `diff` entries that cAdvisor needs; ignore failures."""
-        home = self.paths.home(identifier)
+        home = self.paths.container_dir(identifier)
         if not os.path.lexists(home / "diff"):
             with suppress(OSError, NotFound):  # not required for a start
                 (home / "mount-id").write_text(identifier)
@@ -210,7 +210,7 @@ class RootFilesystems(ContainerOperation, kw_only=True):
         """
         target = self.paths.rootfs(identifier)
         mounts = self.snapshots.mounts(  # NotFound: it was removed
-            identifier, volatile=volatile, shifted=self.is_shifted(identifier)
+            identifier, volatile=volatile, shifted=self.is_id_mapped(identifier)
         )
         if not writing:
             mounts = [replace(mount, options=(*mount.options, "ro")) for mount in mounts]
@@ -243,4 +243,4 @@ class RootFilesystems(ContainerOperation, kw_only=True):
         if mounted:
             self._unmount(identifier)
         self.snapshots.remove(identifier)
-        shutil.rmtree(self.paths.home(identifier), ignore_errors=True)
+        shutil.rmtree(self.paths.container_dir(identifier), ignore_errors=True)

@@ -23,7 +23,7 @@ from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.spec.task import TaskSpecBuilder
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.spans import span
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.tasks import TaskService
@@ -33,12 +33,12 @@ class AcquiredResources(Struct, frozen=True):
     """The resources of a start; the task's monitor may still be coming up (`await_ready`)."""
 
     rootfs: Path
-    connected: RunNetwork
+    network: RunNetwork
     task: ContainerTask
     mounts: tuple[MountPoint, ...]  # the record's mounts, as modified by the features
 
 
-class RunResources(Collaborator, kw_only=True):
+class RunResources(BaseComponent, kw_only=True):
     rootfs: RootFilesystems
     images: ImageMounts
     volumes: VolumeMounts

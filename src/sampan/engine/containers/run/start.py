@@ -206,7 +206,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
         """Write the bundle, attach waiting clients, launch the process, and commit the record."""
         with span("start.bundle"):
             run = await self.bundles.write(container, acquired)
-        with run.held:
+        with run.temporary_mounts:
             with span("start.attach"):
                 await acquired.task.await_ready()
                 await self.hub.connect(container.id, acquired.task)
@@ -217,9 +217,9 @@ class ContainerStarter(ContainerOperation, kw_only=True):
             pid=pid,
             now_ns=acquired.task.started_ns or gotime.now_ns(),
             config=run.config,
-            networks=acquired.connected.networks,
-            ports=acquired.connected.ports,
-            sandbox=acquired.connected.sandbox,
+            networks=acquired.network.networks,
+            ports=acquired.network.ports,
+            sandbox=acquired.network.sandbox,
             health=run.health,
             restart_count=container.restart_count,
             by_user=by_user,

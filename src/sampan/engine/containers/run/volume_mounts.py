@@ -20,11 +20,11 @@ class VolumeMounts(ContainerOperation, kw_only=True):
 
         Raises NotFound.
         """
-        points = list(_list_volumes(container))
-        if not points:
+        mounts = list(_list_volumes(container))
+        if not mounts:
             return
-        await self.workers.run(self._acquire_all, container, points)
-        for point in points:
+        await self.workers.run(self._acquire_all, container, mounts)
+        for point in mounts:
             attributes = {
                 "container": container.id,
                 "destination": point.destination,
@@ -36,8 +36,8 @@ class VolumeMounts(ContainerOperation, kw_only=True):
 
     async def release(self, container: Container) -> None:
         """Unmount the volumes that no other running container uses; publish `unmount` for all."""
-        points = list(_list_volumes(container))
-        if not points:
+        mounts = list(_list_volumes(container))
+        if not mounts:
             return
         in_use = {
             point.name
@@ -45,25 +45,25 @@ class VolumeMounts(ContainerOperation, kw_only=True):
             if other.id != container.id and other.state.pid
             for point in _list_volumes(other)
         }
-        await self.workers.run(self._release_all, container, points, in_use)
-        for point in points:
+        await self.workers.run(self._release_all, container, mounts, in_use)
+        for point in mounts:
             attributes = {"container": container.id, "driver": point.driver}
             self.events.publish("volume", "unmount", point.name, attributes)
 
-    def _acquire_all(self, container: Container, points: list[MountPoint]) -> None:
+    def _acquire_all(self, container: Container, mounts: list[MountPoint]) -> None:
         """Acquire the mount of each volume, all or none. Blocks. Raises NotFound."""
         with ExitStack() as undo:
-            for point in points:
+            for point in mounts:
                 volume = self.store.get(point.name)
                 undo.callback(self.store.mounter.release, volume, container.id)
                 self.store.mounter.acquire(volume, container.id)
             undo.pop_all()
 
     def _release_all(
-        self, container: Container, points: list[MountPoint], in_use: Collection[str]
+        self, container: Container, mounts: list[MountPoint], in_use: Collection[str]
     ) -> None:
         """Release each volume that still exists; those named in `in_use` remain mounted. Blocks."""
-        for point in points:
+        for point in mounts:
             if volume := self.store.find(point.name):
                 self.store.mounter.release(volume, container.id, is_used=point.name in in_use)
 

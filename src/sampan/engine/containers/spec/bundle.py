@@ -49,7 +49,7 @@ class WrittenBundle(Struct, frozen=True):
 
     config: ContainerConfig
     health: Health | None
-    held: ExitStack
+    temporary_mounts: ExitStack
     mounted_files: tuple[str, ...]
 
 
@@ -81,13 +81,13 @@ class BundleWriter(ContainerOperation, kw_only=True):
         files: tuple[str, ...] = ()
         if container.mounts:
             files = await self.workers.run(spec_mounts.list_mounted_files, container)
-        networks = acquired.connected.networks
+        networks = acquired.network.networks
         container = replace(container, config=config, networks=networks, mounts=acquired.mounts)
         resolved_links = self._resolve_links(container)
         resolver = NamespaceResolver(
             registry=self.registry, paths=self.paths, remapping=self.remapping
         )
-        namespaces = resolver.resolve(container, acquired.connected.netns)
+        namespaces = resolver.resolve(container, acquired.network.netns)
         with ExitStack() as stack:
             await self.workers.run(
                 self._write, container, acquired, resolved_links, namespaces, stack
@@ -155,7 +155,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
         return EtcFilesInput(
             addresses=etc_files.list_addresses(container),
             links=resolved_links.hosts,
-            embedded=etc_files.has_embedded_dns(container),
+            uses_embedded_dns=etc_files.has_embedded_dns(container),
             host_gateways=self.networking.service.list_host_gateways()
             or tuple(endpoint.gateway for endpoint in endpoints if endpoint.gateway)[:1],
         )
@@ -182,7 +182,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
             self.files.write(container, self._collect_etc_input(container, resolved_links))
             self.files.chown(container, root_ids or (0, 0))
         rootfs = acquired.rootfs
-        pin_dir = self.paths.rootfs_mounts
+        temp_dir = self.paths.rootfs_mounts
         spec_mounts.check_mounted_files(container)
         with act_as(root_ids):
             spec_mounts.create_bind_sources(container.mounts)
@@ -194,11 +194,11 @@ class BundleWriter(ContainerOperation, kw_only=True):
             partial(self.volumes.map_mount, userns, stack) if userns else lambda mount: mount
         )
         mounts = spec_mounts.build(
-            self._update_image_paths(container), etc, pin_dir, stack, map_mount=map_mount
+            self._update_image_paths(container), etc, temp_dir, stack, map_mount=map_mount
         )
         with act_as(root_ids):
             mounts = spec_mounts.add_tmpfs_modes(mounts, rootfs)
-        if namespaces.ids and container.host.Runtime in self.remapping.flat_binds:
+        if namespaces.ids and container.host.Runtime in self.remapping.flat_bind_runtimes:
             mounts = add_submount_binds(mounts, self.paths.exec_root, namespaces.ids.root)
         if namespaces.ids or self.host_limits.privileges.ids:
             mounts = spec_mounts.add_locked_options(mounts)
@@ -245,7 +245,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
                 args=container.argv,
                 env=environment.build(config, links=resolved_links.env, home=user.home),
                 rootfs=str(rootfs),
-                facts=self.host_limits,
+                host_limits=self.host_limits,
                 cgroup_path=self.paths.cgroup(container.id, host.CgroupParent),
                 cwd=config.WorkingDir or "/",
                 uid=user.uid,

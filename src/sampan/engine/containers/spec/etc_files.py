@@ -46,12 +46,13 @@ def find_etc_paths(
 class EtcFilesInput(Struct, frozen=True):
     """Input for the /etc files.
 
-    `links` are (names, address) pairs. `embedded` means that the embedded DNS server is used.
+    `links` are (names, address) pairs. `uses_embedded_dns` means that the embedded DNS server is
+    used.
     """
 
     addresses: Sequence[str] = ()
     links: Sequence[tuple[str, str]] = ()
-    embedded: bool = False
+    uses_embedded_dns: bool = False
     host_gateways: tuple[str, ...] = ()
 
 
@@ -152,7 +153,7 @@ class EtcFiles:
             servers=servers or (files.list_nameservers(host_text) if shares_host else ()),
             search=search,
             options=options,
-            embedded=etc_input.embedded,
+            embedded=etc_input.uses_embedded_dns,
         )
 
 

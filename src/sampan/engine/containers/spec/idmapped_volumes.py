@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.spec.mounts import create_pin, remove_pin
+from sampan.engine.containers.spec.mounts import create_temp_mount_point, remove_temp_mount_point
 from sampan.linux.userns import IdmapUnsupported, UserNamespace
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.store import VolumeStore
@@ -22,7 +22,7 @@ class IdMappedVolumes(Struct, frozen=True):
     """Creates ID-mapped mounts of volumes, on temporary mount points in `temp_dir`."""
 
     store: VolumeStore
-    pins: Path
+    temp_dir: Path
 
     def map_mount(self, userns: UserNamespace, stack: ExitStack, point: MountPoint) -> MountPoint:
         """Give a volume mount an ID-mapped source until `stack` closes.
@@ -34,12 +34,15 @@ class IdMappedVolumes(Struct, frozen=True):
         volume = self.store.find(point.name) if point.type == "volume" else None
         if volume is None or is_host_bind(volume.options):
             return point
-        pin = create_pin(self.pins, is_directory=Path(point.source).is_dir())  # may be a file
-        stack.callback(remove_pin, pin)
+        # May be a file.
+        mount_point = create_temp_mount_point(
+            self.temp_dir, is_directory=Path(point.source).is_dir()
+        )
+        stack.callback(remove_temp_mount_point, mount_point)
         try:
-            userns.mount_idmapped(Path(point.source), pin)
+            userns.mount_idmapped(Path(point.source), mount_point)
         except IdmapUnsupported:
             if not volume.options:
                 raise
             return point
-        return replace(point, source=str(pin))
+        return replace(point, source=str(mount_point))

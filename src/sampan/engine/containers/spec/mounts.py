@@ -33,19 +33,20 @@ _DEFAULT_TMPFS_MODE = 0o1777
 def build(
     container: Container,
     etc: EtcPaths,
-    pin_dir: Path,
+    temp_dir: Path,
     stack: ExitStack,
     *,
     map_mount: Callable[[MountPoint], MountPoint] = lambda point: point,
 ) -> tuple[SpecMount, ...]:
     """Return the container's mounts, `--tmpfs` and `etc` files for config.json, parents first.
 
-    The `etc` files are read-only if the rootfs is. Subpaths of volumes are mounted below `pin_dir`
+    The `etc` files are read-only if the rootfs is. Subpaths of volumes are mounted below `temp_dir`
     until `stack` is closed. `map_mount` may replace each mount's source (see idmapped_volumes.py).
     Blocks. Raises NotFound for a bad subpath, InvalidArgument for unsupported propagation.
     """
     mounts = [
-        _to_spec_mount(map_mount(_pin_subpath(point, pin_dir, stack))) for point in container.mounts
+        _to_spec_mount(map_mount(_bind_subpath(point, temp_dir, stack)))
+        for point in container.mounts
     ]
     mounts += [
         SpecMount("tmpfs", "tmpfs", path, parse_tmpfs_options(options))
@@ -138,7 +139,7 @@ def _to_spec_mount(point: MountPoint) -> SpecMount:
     return SpecMount("bind", source, point.destination, ("rbind", propagation, access))
 
 
-def _pin_subpath(point: MountPoint, pin_dir: Path, stack: ExitStack) -> MountPoint:
+def _bind_subpath(point: MountPoint, temp_dir: Path, stack: ExitStack) -> MountPoint:
     """Bind a subpath to a private mount point, so that it cannot be swapped for a symlink.
 
     Returns the mount with that source, or unchanged if it has no subpath. The bind lasts until
@@ -153,17 +154,19 @@ def _pin_subpath(point: MountPoint, pin_dir: Path, stack: ExitStack) -> MountPoi
         reason = "it resolves outside the mount" if escapes else (error.strerror or "").lower()
         raise NotFound(f"cannot access path {point.source}/{point.subpath}: {reason}") from error
     try:
-        pin = create_pin(pin_dir, is_directory=stat.S_ISDIR(os.fstat(descriptor).st_mode))
-        stack.callback(remove_pin, pin)
+        mount_point = create_temp_mount_point(
+            temp_dir, is_directory=stat.S_ISDIR(os.fstat(descriptor).st_mode)
+        )
+        stack.callback(remove_temp_mount_point, mount_point)
         bind(
             Path(f"/proc/self/fd/{descriptor}"),
-            pin,
+            mount_point,
             recursive=point.recursive,
             propagation="private",
         )
     finally:
         os.close(descriptor)
-    return replace(point, source=str(pin))
+    return replace(point, source=str(mount_point))
 
 
 def _check_propagation(source: str, propagation: str) -> None:
@@ -178,7 +181,7 @@ def _check_propagation(source: str, propagation: str) -> None:
     if not (mount.shared or (mode == "slave" and mount.slave)):
         kind = "shared" if mode == "shared" else "shared or slave"
         raise InvalidArgument(
-            f"path {source} is mounted on {mount.point} but it is not a {kind} mount"
+            f"path {source} is mounted on {mount.mount_point} but it is not a {kind} mount"
         )
 
 
@@ -223,7 +226,7 @@ def create_bind_sources(points: Iterable[MountPoint]) -> None:
             ) from error
 
 
-def create_pin(parent: Path, *, is_directory: bool) -> Path:
+def create_temp_mount_point(parent: Path, *, is_directory: bool) -> Path:
     """Create a temporary mount point in `parent`; daemon startup removes leftovers.
 
     The mount point is an empty directory or an empty file, named `pin-*`.
@@ -235,10 +238,10 @@ def create_pin(parent: Path, *, is_directory: bool) -> Path:
     return Path(path)
 
 
-def remove_pin(pin: Path) -> None:
+def remove_temp_mount_point(mount_point: Path) -> None:
     """Unmount and remove a temporary mount point, without touching the mounted files."""
-    unmount(pin, lazy=True)
-    if pin.is_dir():
-        pin.rmdir()
+    unmount(mount_point, lazy=True)
+    if mount_point.is_dir():
+        mount_point.rmdir()
     else:
-        pin.unlink()
+        mount_point.unlink()

@@ -16,7 +16,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.shm import SHAREABLE
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.errors import Conflict, Internal
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.linux.idmap import IdMap
 from sampan.linux.userns import UserNamespace
 from sampan.runtime.spec.spec_builder import HOST_NAMESPACE, PRIVATE_NAMESPACE, SpecNamespaces
@@ -26,14 +26,14 @@ HOST_SHM = "/dev/shm"  # noqa: S108 - the host's, on purpose
 NO_SHM = "none"
 
 
-class CannotJoin(Internal):
+class NamespaceJoinError(Internal):
     """Another container's namespace can't be joined; a 500 with dockerd's message."""
 
     def __init__(self, kind: str, reason: str) -> None:
         super().__init__(f"failed to join {kind} namespace: {reason}")
 
 
-class OtherUserNamespace(Conflict):
+class UserNamespaceMismatch(Conflict):
     def __init__(self, target: Container) -> None:
         super().__init__(
             f"cannot share namespaces of container {target.name}: it is in a different user "
@@ -51,7 +51,7 @@ class RunNamespaces(Struct, frozen=True):
     ids: IdMap | None = None
 
 
-class NamespaceResolver(Collaborator, kw_only=True):
+class NamespaceResolver(BaseComponent, kw_only=True):
     registry: ContainerRegistry
     paths: ContainerPaths
     remapping: Remapping = NO_REMAPPING
@@ -59,7 +59,7 @@ class NamespaceResolver(Collaborator, kw_only=True):
     def resolve(self, container: Container, netns: str) -> RunNamespaces:
         """Choose the namespaces of a run; `netns` is the network's path, "" for the host's.
 
-        Raises CannotJoin and OtherUserNamespace.
+        Raises NamespaceJoinError and UserNamespaceMismatch.
         """
         host = container.host
         ipc, shm_path = self._resolve_ipc(container)
@@ -80,8 +80,8 @@ class NamespaceResolver(Collaborator, kw_only=True):
     def _resolve_user(self, host: HostSettings, userns: UserNamespace) -> str:
         """Return the user namespace to join: that of a running `container:` target, or `userns`.
 
-        The two may differ if the target has run since an earlier daemon. Raises OtherUserNamespace
-        if its ID map differs.
+        The two may differ if the target has run since an earlier daemon. Raises
+        UserNamespaceMismatch if its ID map differs.
         """
         path = userns.path
         for mode in (host.NetworkMode, host.IpcMode, host.PidMode):
@@ -89,14 +89,14 @@ class NamespaceResolver(Collaborator, kw_only=True):
             target = self.registry.find(name) if name else None
             if target is not None and target.state.pid:
                 if self.remapping.get_id_map(target) != userns.ids:
-                    raise OtherUserNamespace(target)
+                    raise UserNamespaceMismatch(target)
                 path = f"/proc/{target.state.pid}/ns/user"
         return path
 
     def _resolve_pid(self, mode: str) -> str:
         """Resolve a PID mode to the host's, a private one, or a container's namespace path.
 
-        Raises CannotJoin if that container is missing or not running.
+        Raises NamespaceJoinError if that container is missing or not running.
         """
         if mode == "host":
             return HOST_NAMESPACE
@@ -106,18 +106,21 @@ class NamespaceResolver(Collaborator, kw_only=True):
         return f"/proc/{self._get_running(name, 'PID').state.pid}/ns/pid"
 
     def _get_running(self, name: str, kind: str) -> Container:
-        """Return the running container whose `kind` namespace is joined. Raises CannotJoin."""
+        """Return the running container whose `kind` namespace is joined.
+
+        Raises NamespaceJoinError.
+        """
         target = self.registry.find(name)
         if target is None:
-            raise CannotJoin(kind, f"No such container: {name}")
+            raise NamespaceJoinError(kind, f"No such container: {name}")
         if not target.state.pid:
-            raise CannotJoin(kind, f"container {target.id} is not running")
+            raise NamespaceJoinError(kind, f"container {target.id} is not running")
         return target
 
     def _resolve_ipc(self, container: Container) -> tuple[str, str]:
         """Return the container's IPC namespace and the host path of its /dev/shm.
 
-        The path is "" for a private tmpfs, and `NO_SHM` in mode `none`. Raises CannotJoin.
+        The path is "" for a private tmpfs, and `NO_SHM` in mode `none`. Raises NamespaceJoinError.
         """
         mode = container.host.IpcMode
         name = parse_container_mode(mode)
@@ -132,13 +135,13 @@ class NamespaceResolver(Collaborator, kw_only=True):
     def _join_ipc(self, target: Container) -> tuple[str, str]:
         """Return the IPC namespace and the /dev/shm path for sharing with `target`.
 
-        A target in `host` or `container:` mode passes on what it uses. Raises CannotJoin if any
-        other target is not shareable.
+        A target in `host` or `container:` mode passes on what it uses. Raises NamespaceJoinError if
+        any other target is not shareable.
         """
         if target.host.IpcMode == "host" or parse_container_mode(target.host.IpcMode):
             return self._resolve_ipc(target)
         if target.host.IpcMode != SHAREABLE:
-            raise CannotJoin(
+            raise NamespaceJoinError(
                 "IPC",
                 f"container {target.id}: non-shareable IPC "
                 "(hint: use IpcMode:shareable for the donor container)",

@@ -34,7 +34,7 @@ class TaskSpecBuilder:
             console_size=(rows, columns),
             log=make_log_target(container),
             cgroup_path=self._paths.cgroup(container.id, host.CgroupParent),
-            spool_dir=self._paths.home(container.id),
+            spool_dir=self._paths.container_dir(container.id),
         )
 
     def make_cleanup_spec(
@@ -66,7 +66,7 @@ def make_log_target(container: Container) -> LogTarget | RemoteLog | None:
         driver=settings.Type,
         settings=REMOTE_DRIVERS[settings.Type].settings(options, _make_log_tag_input(container)),
         buffer_bytes=buffering.size_bytes,
-        drops=buffering.drops,
+        drops=buffering.is_non_blocking,
         cache=file,
     )
 

@@ -22,19 +22,19 @@ from sampan.wire.containers import HostSettings
 HOST = "host"
 
 
-class NoUserNamespace(InvalidArgument):
+class UserNamespaceConflict(InvalidArgument):
     """The container's settings exclude a user namespace."""
 
 
 class Remapping(Struct, frozen=True):
     """The `userns-remap` setting.
 
-    All containers share `userns`, which is None if remapping is off. `flat_binds` names the
+    All containers share `userns`, which is None if remapping is off. `flat_bind_runtimes` names the
     runtimes that need flat_binds.py.
     """
 
     userns: UserNamespace | None = None
-    flat_binds: frozenset[str] = frozenset()
+    flat_bind_runtimes: frozenset[str] = frozenset()
 
     def get_userns(self, host: HostSettings) -> UserNamespace | None:
         """Return the user namespace that a container with these settings gets at its next start.
@@ -69,16 +69,16 @@ class Remapping(Struct, frozen=True):
         ]
 
     def check(self, host: HostSettings) -> None:
-        """Raise NoUserNamespace if a new container's settings conflict with remapping.
+        """Raise UserNamespaceConflict if a new container's settings conflict with remapping.
 
         Conflicts are those of `find_conflict`, and `writable-cgroups`; `--userns=host` has none.
         """
         if self.userns is None or host.UsernsMode == HOST:
             return
         if reason := find_conflict(host):
-            raise NoUserNamespace(reason, hint="run it with --userns=host")
+            raise UserNamespaceConflict(reason, hint="run it with --userns=host")
         if security_options.is_enabled(host.SecurityOpt, "writable-cgroups"):
-            raise NoUserNamespace("option WritableCgroups conflicts with user namespaces")
+            raise UserNamespaceConflict("option WritableCgroups conflicts with user namespaces")
 
 
 NO_REMAPPING = Remapping()

@@ -31,7 +31,7 @@ async def fetch_attestations(
     async def store(data: bytes, descriptor: Descriptor) -> None:
         await workers.run(content.put, data, descriptor.digest)
 
-    root = resolved.top
+    root = resolved.root
     document = parse_manifest(root.data, root.descriptor.mediaType, skip_unsupported=True)
     entries = list_attestation_entries(document, resolved.manifest_blob.descriptor.digest)
 

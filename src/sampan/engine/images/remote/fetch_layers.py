@@ -20,7 +20,7 @@ from enum import StrEnum
 from msgspec import Struct, field
 
 from sampan.engine.images.new_layer import open_layer_ingest
-from sampan.engine.images.progress import StorageFailed
+from sampan.engine.images.progress import StorageError
 from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import SHA256_PREFIX, Digest
@@ -28,7 +28,7 @@ from sampan.registry.client import Repository
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.transfers import Transfers
-from sampan.store.content import WrongBlobDigest, WrongSize
+from sampan.store.content import BlobDigestMismatch, BlobSizeMismatch
 from sampan.store.ingest import IngestedLayer
 from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
@@ -76,7 +76,7 @@ class LayerFetcher(StoreUser, kw_only=True):
     ) -> FetchedLayer:
         """Download and extract a layer, or join its download; keep it until `stack` is closed.
 
-        Raises ErrorResponse, Unreachable, BlobCorrupt, StorageFailed and BadLayer.
+        Raises ErrorResponse, Unreachable, BlobCorrupt, StorageError and InvalidLayer.
         """
 
         async def work(
@@ -122,8 +122,8 @@ class LayerFetcher(StoreUser, kw_only=True):
     ) -> IngestedLayer:
         """Download and extract a layer; restart once if a resumed download is corrupt.
 
-        Raises BlobCorrupt for a wrong digest or size, and StorageFailed for an OSError. If the
-        extraction fails, downloads the blob again to tell BlobCorrupt from BadLayer.
+        Raises BlobCorrupt for a wrong digest or size, and StorageError for an OSError. If the
+        extraction fails, downloads the blob again to tell BlobCorrupt from InvalidLayer.
         """
         is_resumed = False
 
@@ -148,15 +148,15 @@ class LayerFetcher(StoreUser, kw_only=True):
                 if not is_resumed:
                     raise
             return await ingest()  # the partial download has been discarded
-        except (WrongBlobDigest, WrongSize) as error:
+        except (BlobDigestMismatch, BlobSizeMismatch) as error:
             raise BlobCorrupt(digest=layer.digest) from error
         except OSError as error:
-            raise StorageFailed(what="failed to register layer", error=error) from error
+            raise StorageError(what="failed to register layer", error=error) from error
         except BlobCorrupt:
             raise
         except (InvalidArgument, DataLoss) as error:  # extraction failed before the digest check
             await verify_remote_blob(repository, layer)
-            raise BadLayer(error=error) from error
+            raise InvalidLayer(error=error) from error
 
     async def _drop_unclaimed(self, fetched: FetchedLayer) -> None:
         """Delete a fetched layer's unpacked files if no pull has claimed them."""
@@ -164,7 +164,7 @@ class LayerFetcher(StoreUser, kw_only=True):
             await self.workers.run(self.snapshots.drop_stage, fetched.ingested.stage)
 
 
-class BadLayer(InvalidArgument):
+class InvalidLayer(InvalidArgument):
     """The blob has the right digest, but isn't a layer."""
 
     def __init__(self, *, error: SampanError) -> None:

@@ -24,7 +24,7 @@ from sampan.engine.images.layers import LocalLayerFinder
 from sampan.engine.images.progress import (
     ProgressReporter,
     ProgressThrottle,
-    StorageFailed,
+    StorageError,
     make_heading,
     make_status,
     read_progress,
@@ -50,8 +50,8 @@ from sampan.registry.keychain import Credentials
 from sampan.registry.resolver import (
     MAX_MANIFEST_BYTES,
     ManifestBlob,
-    ManifestMissing,
     ManifestResolver,
+    RemoteManifestNotFound,
     ResolvedManifest,
     fetch_small_blob,
 )
@@ -170,7 +170,7 @@ class Puller(StoreUser, kw_only=True):
                     skip_mirrors=failed,
                     find_stored=stored,
                 )
-            except ManifestMissing as error:
+            except RemoteManifestNotFound as error:
                 if reference.tag == "latest" and not reference.digest and resolver is self.resolver:
                     error.hint = await self._suggest_tags(reference, credentials)
                 raise
@@ -182,7 +182,7 @@ class Puller(StoreUser, kw_only=True):
                     if verify_source:
                         await ImageSourceVerifier(**self.stores).verify(resolved, lease, report)
                     pulled = await self._fetch_and_name(resolved, lease, report)
-                report(make_status(f"Digest: {resolved.top.descriptor.digest}"))
+                report(make_status(f"Digest: {resolved.root.descriptor.digest}"))
                 return pulled
             except MIRROR_ERRORS:
                 if not resolved.repository.endpoint.mirror:
@@ -250,8 +250,8 @@ class Puller(StoreUser, kw_only=True):
         The image gets the repository digest, and the tag unless it was pulled by digest.
         """
         reference = resolved.reference
-        root_digest = resolved.top.descriptor.digest
-        for blob in (resolved.manifest_blob, resolved.top):
+        root_digest = resolved.root.descriptor.digest
+        for blob in (resolved.manifest_blob, resolved.root):
             lease.add_content(blob.descriptor.digest)
             self.content.put(blob.data, blob.descriptor.digest)
         previous = self.images.find_named(reference)
@@ -294,7 +294,7 @@ class Puller(StoreUser, kw_only=True):
     ) -> Image:
         """Fetch and check the config, then download the layers and store the unnamed image.
 
-        Raises the errors of `_check_config`, and StorageFailed for a disk or database error.
+        Raises the errors of `_check_config`, and StorageError for a disk or database error.
         """
         config = await fetch_small_blob(resolved.repository, resolved.manifest.config)
         spec = image_config.decode(config)
@@ -302,7 +302,7 @@ class Puller(StoreUser, kw_only=True):
         try:
             return await self._store_image(resolved, config, spec, report, lease)
         except (OSError, sqlite3.Error) as error:
-            raise StorageFailed(what="failed to store image", error=error) from error
+            raise StorageError(what="failed to store image", error=error) from error
 
     async def _store_image(
         self,

@@ -15,7 +15,7 @@ from msgspec.structs import asdict
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.progress import (
     ProgressReporter,
-    StorageFailed,
+    StorageError,
     make_aux,
     make_status,
     read_progress,
@@ -35,7 +35,7 @@ from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress
 
 
-class PushOfDigest(InvalidArgument):
+class DigestPushError(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("cannot push a digest reference")
 
@@ -72,7 +72,7 @@ def suggest_push_fix(
 
 class Pusher(StoreUser, kw_only=True):
     registries: Registries
-    pushed: PushedBlobs
+    pushed_blobs: PushedBlobs
     events: ImageEvents
 
     def push(
@@ -85,13 +85,13 @@ class Pusher(StoreUser, kw_only=True):
     ) -> AsyncIterator[Progress]:
         """Push one tag, or all tags if none is given, yielding progress and publishing "push".
 
-        An index is pushed completely unless `platform` selects one image. Raises PushOfDigest
-        immediately. The iterator raises NothingToPush, NoSuchTag, StorageFailed and registry
+        An index is pushed completely unless `platform` selects one image. Raises DigestPushError
+        immediately. The iterator raises NothingToPush, NoSuchTag, StorageError and registry
         errors.
         """
         reference = parse_reference(name)
         if reference.digest is not None:
-            raise PushOfDigest
+            raise DigestPushError
         if tag:
             reference = reference.with_tag(tag)
         return self._push(
@@ -137,7 +137,7 @@ class Pusher(StoreUser, kw_only=True):
     ) -> AsyncIterator[Progress]:
         """Push the images that `find` returns to one repository, in turn, yielding progress.
 
-        Publishes "push" for each. A refusal gets a hint, and an OSError becomes StorageFailed.
+        Publishes "push" for each. A refusal gets a hint, and an OSError becomes StorageError.
         """
 
         async def work(report: ProgressReporter) -> None:
@@ -153,7 +153,7 @@ class Pusher(StoreUser, kw_only=True):
                             **self.stores,
                             reference=tag,
                             pusher=BlobPusher(repository, self.workers),
-                            pushed=self.pushed,
+                            pushed=self.pushed_blobs,
                             lease=lease,
                             limit=asyncio.Semaphore(registries.settings.max_uploads),
                             report=report,
@@ -166,7 +166,7 @@ class Pusher(StoreUser, kw_only=True):
                 error.hint = error.hint or suggest_push_fix(error, reference, credentials)
                 raise
             except OSError as error:
-                raise StorageFailed(what="failed to push image", error=error) from error
+                raise StorageError(what="failed to push image", error=error) from error
 
         return read_progress(work)
 
@@ -186,9 +186,9 @@ class Pusher(StoreUser, kw_only=True):
         reference = new_pusher.reference
         roots = self.images.root_manifests
         root = None
-        if named_image.top is not None:
-            new_pusher.lease.add_content(named_image.top)
-            root = await self.workers.run(roots.find_descriptor, named_image.top)
+        if named_image.root_digest is not None:
+            new_pusher.lease.add_content(named_image.root_digest)
+            root = await self.workers.run(roots.find_descriptor, named_image.root_digest)
         if root is None:
             root = await new_pusher.run(named_image.image)
         else:
@@ -250,7 +250,7 @@ class Pusher(StoreUser, kw_only=True):
     def _select_platform(self, reference: Reference, platform: Platform | None) -> NamedImage:
         """Resolve the image to push, narrowed to one platform's manifest if one is given."""
         named_image = self.images.resolve_named(str(reference), platform)
-        if platform is None or named_image.top is None:
+        if platform is None or named_image.root_digest is None:
             return named_image
         return NamedImage(
             named_image.image, self.images.root_manifests.find_platform_manifest(named_image)

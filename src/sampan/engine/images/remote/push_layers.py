@@ -105,18 +105,20 @@ class LayerPusher(StoreUser, kw_only=True):
 
         The progress bar counts uncompressed bytes. The compressed blob is stored under the lease.
         """
-        packing = Recompressor(self.content, uncompressed, self.lease, LayerFormat(is_oci=False))
+        recompressor = Recompressor(
+            self.content, uncompressed, self.lease, LayerFormat(is_oci=False)
+        )
 
         def write(out: BlockingSink) -> None:
-            with closing(packing.write()) as chunks:
+            with closing(recompressor.write()) as chunks:
                 for chunk in chunks:
                     out.write(chunk)
 
         show = self.make_progress_callback(row, uncompressed.size)
         await self.pusher.upload_stream(
-            lambda: packing.result.digest,
+            lambda: recompressor.result.digest,
             None,
             partial(stream_from_thread, write),
-            lambda _: show(packing.read_bytes),
+            lambda _: show(recompressor.read_bytes),
         )
-        return packing.result
+        return recompressor.result

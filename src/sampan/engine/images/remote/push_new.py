@@ -62,7 +62,7 @@ class NewPusher(LayerPusher):
         self.content.put(data)
         for blob in sent:  # lease before the existence check: nothing else may protect the blob
             self.lease.add_content(blob.digest)
-        self.images.set_top(image.id, digest, self.reference.name)
+        self.images.set_root_manifest(image.id, digest, self.reference.name)
         self.images.replace_blobs(
             {
                 layer.blob.digest: blob

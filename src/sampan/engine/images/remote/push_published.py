@@ -43,13 +43,13 @@ class BlobOrigins(Struct, frozen=True):
     """
 
     registries: Registries
-    known: Sequence[Reference]
+    repositories: Sequence[Reference]
     target: Reference
     credentials: Credentials
 
     @property
     def _same_registry(self) -> list[Reference]:
-        return [origin for origin in self.known if origin.domain == self.target.domain]
+        return [origin for origin in self.repositories if origin.domain == self.target.domain]
 
     @property
     def mountable_paths(self) -> list[str]:
@@ -68,7 +68,7 @@ class BlobOrigins(Struct, frozen=True):
 
         Other registries are accessed anonymously. Raises BlobUnavailable.
         """
-        others = [origin for origin in self.known if origin.domain != self.target.domain]
+        others = [origin for origin in self.repositories if origin.domain != self.target.domain]
         for origins, credentials in ((self._same_registry, self.credentials), (others, ANONYMOUS)):
             async for repository in self._open(origins, credentials):
                 with suppress(SampanError):

@@ -8,7 +8,7 @@ same bytes. Later pulls of the same name@digest skip the download.
 
 import hashlib
 
-from sampan.engine.images.progress import ProgressReporter, StorageFailed, make_status
+from sampan.engine.images.progress import ProgressReporter, StorageError, make_status
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
 from sampan.lib.ids import shorten_id
@@ -37,7 +37,7 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
         """Download all layers and check them against the config's diff IDs.
 
         Does nothing if the image is known to come from this repository. `lease` protects the blobs.
-        Raises ErrorResponse, Unreachable, DataLoss, StorageFailed.
+        Raises ErrorResponse, Unreachable, DataLoss, StorageError.
         """
         if await self.workers.run(self._is_from_repository, resolved):
             return
@@ -55,7 +55,7 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
 
     def _is_from_repository(self, resolved: ResolvedManifest) -> bool:
         """Return whether this exact image was pulled from that repository or pushed to it."""
-        name = resolved.reference.without_tag().with_digest(resolved.top.descriptor.digest)
+        name = resolved.reference.without_tag().with_digest(resolved.root.descriptor.digest)
         named_image = self.images.find_named(name)
         images = (
             []
@@ -67,7 +67,7 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
     async def _fetch(self, resolved: ResolvedManifest, layer: Descriptor) -> Digest:
         """Download a layer's blob into the content store, and return its diff id.
 
-        Verifies the blob's digest and size. Raises StorageFailed for an OSError.
+        Verifies the blob's digest and size. Raises StorageError for an OSError.
         """
 
         def store(source: BlockingSource) -> Digest:
@@ -79,7 +79,7 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
         try:
             return await stream_to_thread(stream_blob(resolved.repository, layer), store)
         except OSError as error:
-            raise StorageFailed(what="failed to register layer", error=error) from error
+            raise StorageError(what="failed to register layer", error=error) from error
 
 
 class _TeeReader:

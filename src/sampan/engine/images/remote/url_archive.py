@@ -26,7 +26,7 @@ _INVALID_HOST_CHARS = re.compile(r"[%\s/\\]")
 
 class ArchiveFetchLimits(Struct, frozen=True):
     connect_s: float = 30.0
-    silence_s: float = 300.0
+    idle_s: float = 300.0
     total_s: float = 6 * 3600.0
     max_bytes: int = 64 << 30
 
@@ -39,12 +39,12 @@ class FetchFailed(Unavailable):
         super().__init__(f'Get "{redact_credentials(url)}": {reason}')
 
 
-class FetchRefused(SampanError):
+class FetchStatusError(SampanError):
     """The server refused the download; reported as HTTP 500 with dockerd's message."""
 
 
-class ArchiveMissing(NotFound):
-    """The server returned HTTP 404; the message has the same format as FetchRefused's."""
+class ArchiveNotFound(NotFound):
+    """The server returned HTTP 404; the message has the same format as FetchStatusError's."""
 
 
 class InvalidSource(InvalidArgument):
@@ -54,7 +54,7 @@ class InvalidSource(InvalidArgument):
         super().__init__(f'parse "{redact_credentials(url)}": invalid host name')
 
 
-class TooLarge(InvalidArgument):
+class ArchiveTooLarge(InvalidArgument):
     def __init__(self, url: str, limit_bytes: int) -> None:
         super().__init__(
             f"{redact_credentials(url)} is larger than {format_human_size(limit_bytes)}",
@@ -100,12 +100,12 @@ class RemoteArchives:
     async def open(self, url: str) -> AsyncIterator[RemoteArchive]:
         """Start a download and yield its stream.
 
-        Raises ArchiveMissing, FetchRefused, FetchFailed or TooLarge. Reading the chunks can also
-        raise the last two.
+        Raises ArchiveNotFound, FetchStatusError, FetchFailed or ArchiveTooLarge. Reading the chunks
+        can also raise the last two.
         """
         limits = self._limits
         timeout = aiohttp.ClientTimeout(
-            total=limits.total_s, sock_connect=limits.connect_s, sock_read=limits.silence_s
+            total=limits.total_s, sock_connect=limits.connect_s, sock_read=limits.idle_s
         )
         async with AsyncExitStack() as stack:
             with _translating_errors(url):
@@ -113,13 +113,13 @@ class RemoteArchives:
                 await _check_status(url, response)
             size_bytes = 0 if is_gzipped(response) else response.content_length or 0
             if size_bytes > limits.max_bytes:
-                raise TooLarge(url, limits.max_bytes)
+                raise ArchiveTooLarge(url, limits.max_bytes)
             yield RemoteArchive(size_bytes, self._read_chunks(url, response))
 
     async def _read_chunks(
         self, url: str, response: aiohttp.ClientResponse
     ) -> AsyncIterator[bytes]:
-        """Yield the response's body in chunks; raise TooLarge beyond the size limit."""
+        """Yield the response's body in chunks; raise ArchiveTooLarge beyond the size limit."""
         total_bytes = 0
         chunks = read_chunks(response)
         while True:
@@ -129,7 +129,7 @@ class RemoteArchives:
                 return
             total_bytes += len(chunk)
             if total_bytes > self._limits.max_bytes:
-                raise TooLarge(url, self._limits.max_bytes)
+                raise ArchiveTooLarge(url, self._limits.max_bytes)
             yield chunk
 
 
@@ -145,12 +145,12 @@ def _translating_errors(url: str) -> Iterator[None]:
 
 
 async def _check_status(url: str, response: aiohttp.ClientResponse) -> None:
-    """Raise ArchiveMissing for HTTP 404, and FetchRefused for any other error status."""
+    """Raise ArchiveNotFound for HTTP 404, and FetchStatusError for any other error status."""
     if response.status >= 400:
         body = (await read_up_to(response, _MAX_ERROR_BODY_BYTES)).decode(errors="replace").strip()
         text = (
             f"failed to GET {redact_credentials(url)} "
             f"with status {response.status} {response.reason}"
         )
-        error_class = ArchiveMissing if response.status == 404 else FetchRefused
+        error_class = ArchiveNotFound if response.status == 404 else FetchStatusError
         raise error_class(f"{text}: {body}" if body else text)

@@ -20,7 +20,7 @@ from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import Git, GitFailed
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.web.url_secrets import redact_credentials
 
 _NO_SHALLOW_MESSAGE = "does not support shallow"
@@ -44,7 +44,7 @@ class CheckedOutTree(Struct, frozen=True):
     commit: str
 
 
-class Checkout(Collaborator, kw_only=True):
+class Checkout(BaseComponent, kw_only=True):
     """Runs git for builds and polling. ssh adds new host keys to the file `known_hosts`."""
 
     guard: AddressGuard
@@ -56,7 +56,7 @@ class Checkout(Collaborator, kw_only=True):
         """Return the commit of every branch and tag, by full ref name.
 
         Annotated tags are peeled. Names over 255 characters, and lines after the first `_MAX_REFS`,
-        are ignored. Raises GitFailed, AddressRefused or HostUnknown.
+        are ignored. Raises GitFailed, AddressNotAllowed or HostNotResolved.
         """
         git = await self._make_git(remote, scratch, scratch, key)
         output = await git.run("ls-remote", "--heads", "--tags", "--", remote.url)
@@ -73,8 +73,8 @@ class Checkout(Collaborator, kw_only=True):
     ) -> CheckedOutTree:
         """Check out `ref` and its submodules under `scratch`, without .git directories.
 
-        Raises GitFailed, RefNotFound, AddressRefused or HostUnknown, and InvalidArgument for a bad
-        submodule URL or too many submodules.
+        Raises GitFailed, RefNotFound, AddressNotAllowed or HostNotResolved, and InvalidArgument for
+        a bad submodule URL or too many submodules.
         """
         tree = scratch / "tree"
         await self.workers.run(tree.mkdir)
@@ -98,7 +98,7 @@ class Checkout(Collaborator, kw_only=True):
     async def _make_git(self, remote: GitRemote, directory: Path, scratch: Path, key: str) -> Git:
         """Return a git runner that can reach only this remote, and write its home in `scratch`.
 
-        Raises AddressRefused or HostUnknown.
+        Raises AddressNotAllowed or HostNotResolved.
         """
         home = scratch / "home"
         await self.workers.run(_prepare_home, home, key)

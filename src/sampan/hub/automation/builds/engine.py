@@ -36,7 +36,7 @@ class EngineUnreachable(Unavailable):
         super().__init__(f"the build engine can't be reached: {reason}")
 
 
-class EngineRefused(Unavailable):
+class EngineRequestFailed(Unavailable):
     def __init__(self, status: int, reason: str) -> None:
         super().__init__(f"the build engine refused: {reason} (HTTP {status})")
 
@@ -49,11 +49,11 @@ class EngineBuildRequest(Struct, frozen=True):
     `RUN --mount=type=cache`.
     """
 
-    cache: str
-    steps_of: Sequence[str]
-    cache_space: str
+    cache_tag: str
+    cache_from: Sequence[str]
+    cache_namespace: str
     dockerfile: str
-    arguments: Mapping[str, str]
+    build_args: Mapping[str, str]
     registries: Mapping[str, Mapping[str, str]]
 
 
@@ -79,21 +79,21 @@ class BuildEngineClient:
         The last `aux` has the image ID. All accounts share one engine, so a build may use only what
         was built or pulled for it: `pull` checks each image against the registry with the build's
         credentials, and `cachefrom` limits the cache to the listed images. Raises EngineUnreachable
-        or EngineRefused.
+        or EngineRequestFailed.
         """
         query = {
             "dockerfile": request.dockerfile,
             "buildargs": _encode_json(
-                {**request.arguments, CACHE_NAMESPACE_ARG: request.cache_space}
+                {**request.build_args, CACHE_NAMESPACE_ARG: request.cache_namespace}
             ),
             "pull": "1",
             "rm": "1",
             "forcerm": "1",
         }
-        if request.cache:
+        if request.cache_tag:
             query |= {
-                "t": request.cache,
-                "cachefrom": _encode_json([request.cache, *request.steps_of]),
+                "t": request.cache_tag,
+                "cachefrom": _encode_json([request.cache_tag, *request.cache_from]),
             }
         else:
             query["nocache"] = "1"
@@ -104,13 +104,13 @@ class BuildEngineClient:
         return self._stream("/build", query, headers, context)
 
     async def tag(self, image: str, name: str, tag: str) -> None:
-        """Tag the image as `name:tag`. Raises EngineUnreachable, EngineRefused."""
+        """Tag the image as `name:tag`. Raises EngineUnreachable, EngineRequestFailed."""
         await self._request("POST", f"/images/{quote(image)}/tag", {"repo": name, "tag": tag})
 
     async def tags(self, name: str) -> list[str]:
         """Return the sorted references of images named `name`.
 
-        Raises EngineUnreachable or EngineRefused.
+        Raises EngineUnreachable or EngineRequestFailed.
         """
         query = {"filters": _encode_json({"reference": [name]})}
         images = msgspec.json.decode(
@@ -119,21 +119,24 @@ class BuildEngineClient:
         return sorted(tag for image in images for tag in image.get("RepoTags") or ())
 
     async def get_image_id(self, reference: str) -> str:
-        """Return the ID of the referenced image. Raises EngineUnreachable, EngineRefused."""
+        """Return the ID of the referenced image. Raises EngineUnreachable, EngineRequestFailed."""
         body = await self._request("GET", f"/images/{quote(reference, safe='/:')}/json", {})
         return str(msgspec.json.decode(body, type=dict[str, Any])["Id"])
 
     async def untag(self, reference: str) -> None:
         """Remove a tag, and the image if this was its last tag.
 
-        Raises EngineUnreachable or EngineRefused.
+        Raises EngineUnreachable or EngineRequestFailed.
         """
         await self._request("DELETE", f"/images/{quote(reference, safe='/:')}", {})
 
     def push(
         self, name: str, tag: str, credentials: Mapping[str, str]
     ) -> AsyncIterator[dict[str, Any]]:
-        """Push `name:tag` and yield progress messages. Raises EngineUnreachable, EngineRefused."""
+        """Push `name:tag` and yield progress messages.
+
+        Raises EngineUnreachable, EngineRequestFailed.
+        """
         path = f"/images/{quote(name, safe='/:')}/push"
         return self._stream(
             path, {"tag": tag}, {"X-Registry-Auth": _encode_header(credentials)}, None
@@ -142,8 +145,8 @@ class BuildEngineClient:
     async def _request(self, method: str, path: str, query: Mapping[str, str]) -> bytes:
         """Send a request to the engine's API, and return the response body.
 
-        Raises EngineRefused for a status of 400 or more, and EngineUnreachable for a connection
-        error.
+        Raises EngineRequestFailed for a status of 400 or more, and EngineUnreachable for a
+        connection error.
         """
         try:
             async with (
@@ -151,7 +154,7 @@ class BuildEngineClient:
                 session.request(method, self._base_url + path, params=query) as response,
             ):
                 if response.status >= 400:
-                    raise EngineRefused(response.status, await _read_error_message(response))
+                    raise EngineRequestFailed(response.status, await _read_error_message(response))
                 return await response.read()
         except (aiohttp.ClientError, OSError) as error:
             raise EngineUnreachable(describe_failure(error)) from error
@@ -161,8 +164,8 @@ class BuildEngineClient:
     ) -> AsyncIterator[dict[str, Any]]:
         """POST the file `body`, if any, to the engine, and yield the response's JSON lines.
 
-        Raises EngineRefused for a status of 400 or more, and EngineUnreachable for a connection
-        error or invalid JSON.
+        Raises EngineRequestFailed for a status of 400 or more, and EngineUnreachable for a
+        connection error or invalid JSON.
         """
         try:
             async with self._open_session() as session:
@@ -171,7 +174,7 @@ class BuildEngineClient:
                         self._base_url + path, params=query, headers=headers, data=source
                     ) as response:
                         if response.status >= 400:
-                            raise EngineRefused(
+                            raise EngineRequestFailed(
                                 response.status, await _read_error_message(response)
                             )
                         async for line in response.content:

@@ -56,7 +56,7 @@ from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import GitFailed
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 log = logging.getLogger(__name__)
 
@@ -106,7 +106,7 @@ class _AuthorizedSource(Struct, frozen=True):
     repository: HubRepository
 
 
-class AutomatedBuildExecutor(Collaborator, kw_only=True):
+class AutomatedBuildExecutor(BaseComponent, kw_only=True):
     """Carries out builds, several at once. `registry` is the hub as the engine reaches it."""
 
     registry: str
@@ -238,11 +238,11 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         token = self.tokens.sign_pull_token(authorized.caller, self.timeout_s)
         cache = self._derive_cache_name(build, authorized) if build.build_caching else ""
         request = EngineBuildRequest(
-            cache=cache,
-            steps_of=await self.engine.tags(cache) if cache else (),
-            cache_space=self._derive_cache_namespace(authorized),
+            cache_tag=cache,
+            cache_from=await self.engine.tags(cache) if cache else (),
+            cache_namespace=self._derive_cache_namespace(authorized),
             dockerfile=build.dockerfile,
-            arguments=sources.read_arguments(authorized.source, self.sealer),
+            build_args=sources.read_arguments(authorized.source, self.sealer),
             registries={
                 name: {"identitytoken": token, "serveraddress": name}
                 for name in self.registry_names

@@ -27,7 +27,7 @@ from sampan.hub.automation.rights import explain_lost_access
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 log = logging.getLogger(__name__)
 
@@ -53,7 +53,7 @@ def enqueue_matching(
     ]
 
 
-class Poller(Collaborator):
+class Poller(BaseComponent):
     database: HubDatabase
     sealer: SecretSealer
     checkout: Checkout

@@ -21,7 +21,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +29,7 @@ POLL_INTERVAL_S = 5.0
 SWEEP_INTERVAL_S = 3600.0
 
 
-class BuildRunner(Collaborator):
+class BuildRunner(BaseComponent):
     """Runs queued builds. Call `wake` and `cancel` on the event loop, after the commit."""
 
     database: HubDatabase

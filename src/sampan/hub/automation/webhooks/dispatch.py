@@ -33,14 +33,14 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.clock import is_in_future
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL_S = 1.0
 
 
-class WebhookDispatcher(Collaborator, kw_only=True):
+class WebhookDispatcher(BaseComponent, kw_only=True):
     """Sends due deliveries. `clock_ns` is Unix time, `random_fraction` is from 0 to 1."""
 
     database: HubDatabase

@@ -23,14 +23,14 @@ class RetrySchedule(Struct, frozen=True):
     Each delay has up to 20% jitter, so deliveries that failed together are not retried together.
     """
 
-    first_s: float = 10.0
-    longest_s: float = 3600.0
+    initial_delay_s: float = 10.0
+    max_delay_s: float = 3600.0
     attempts: int = 15
     jitter: float = 0.2
 
     def compute_delay_ns(self, attempt: int, random_fraction: float) -> int:
         """Return the delay after attempt number `attempt`; `random_fraction` is from 0 to 1."""
-        delay_s = min(self.longest_s, self.first_s * 2.0 ** min(attempt - 1, 40))
+        delay_s = min(self.max_delay_s, self.initial_delay_s * 2.0 ** min(attempt - 1, 40))
         return int(delay_s * (1 + self.jitter * (2 * random_fraction - 1)) * NANOS)
 
 

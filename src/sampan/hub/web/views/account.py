@@ -16,7 +16,7 @@ def show(request: WebRequest, connection: Connection) -> ViewResult:
     """Render the user's profile with storage usage and whether the email address is confirmed."""
     account = request.require_account()
     services = request.services
-    usage = services.census.read_owner_usage(connection, account, services.plan)
+    usage = services.storage_usage.read_owner_usage(connection, account, services.quotas)
     confirmed = links.is_confirmed(connection, account)
     return request.render("profile.html", tab="profile", held=usage, confirmed=confirmed)
 
@@ -59,7 +59,7 @@ async def change_password(request: WebRequest) -> ViewResult:
     services = request.services
     attempt = LoginAttempt(name, request.form["password"], request.address)
     try:
-        await services.workers.run(services.logins.authenticate_password, attempt)
+        await services.workers.run(services.authenticator.authenticate_password, attempt)
     except (WrongCredentials, TooManyAttempts):
         request.set_error(InvalidField("password", "incorrect password"))
         return await request.run_view(show)

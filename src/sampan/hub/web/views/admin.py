@@ -42,8 +42,8 @@ def show(request: WebRequest, connection: Connection, collected: str = "") -> Vi
         pulls=stats.list_pulls(connection),
         troubles=list_failures(connection),
         usage=shutil.disk_usage(request.services.root_path),
-        shares=request.services.census.read(connection),
-        disk_is_short=request.services.room.is_low(),
+        shares=request.services.storage_usage.read(connection),
+        disk_is_short=request.services.disk_space.is_low(),
         collected=collected,
     )
 
@@ -65,7 +65,7 @@ def show_users_page(
     request.require_administrator()
     paging = request.parse_paging(PAGE_SIZE)
     search = request.query("filter")
-    accounts, count = users.list_accounts(connection, search=search, **paging.window)
+    accounts, count = users.list_accounts(connection, search=search, **paging.limit_offset)
     return request.render(
         "users.html",
         tab="users",
@@ -113,12 +113,12 @@ def change_user(request: WebRequest, connection: Connection) -> ViewResult:
         case "on" | "off":
             change = partial(users.set_flags, connection, account.id, is_active=action == "on")
             change_rights(
-                connection, change, request.read_handover_choice(f"Disable {name}?"), holder=name
+                connection, change, request.read_takeover_choice(f"Disable {name}?"), holder=name
             )
         case "remove" if request.form["sure"] == "yes":
             change = partial(users.remove, connection, name)
             change_rights(
-                connection, change, request.read_handover_choice(f"Remove {name}?"), holder=name
+                connection, change, request.read_takeover_choice(f"Remove {name}?"), holder=name
             )
         case "remove":
             return request.render("remove_user.html", tab="users", name=name)

@@ -45,7 +45,7 @@ def _load_page(
     """Return the template's values for one page of the log."""
     paging = request.parse_paging(PAGE_SIZE)
     audit_filter = _read_filter(request, namespace)
-    entries, count = list_entries(connection, audit_filter, **paging.window)
+    entries, count = list_entries(connection, audit_filter, **paging.limit_offset)
     actions = {name: label for name, (label, _) in ACTIONS.items()}
     return {
         "entries": entries,

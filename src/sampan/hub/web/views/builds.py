@@ -47,7 +47,7 @@ def show_all(request: WebRequest, connection: Connection) -> ViewResult:
     paging = request.parse_paging(BUILDS_PER_PAGE)
     visible = request.require_right(connection)
     repository_id = visible.repository.id
-    builds, count = queue.list_builds(connection, repository_id, **paging.window)
+    builds, count = queue.list_builds(connection, repository_id, **paging.limit_offset)
     source = sources.find(connection, repository_id)
     return make_repository_renderer(request, connection, visible, "/builds")(
         "builds.html",

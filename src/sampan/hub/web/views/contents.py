@@ -35,7 +35,7 @@ async def show_packages(request: WebRequest) -> ViewResult:
         return partial(render, tag=tag, platform=platform, inventory=inventory), inventory
 
     render, inventory = await request.read(load)
-    finder = request.services.faults
+    finder = request.services.vulnerability_finder
     findings = Findings({}, ())
     if finder and inventory:
         findings = await request.services.workers.run(finder.find, inventory)
@@ -43,14 +43,14 @@ async def show_packages(request: WebRequest) -> ViewResult:
         package
         for package in (inventory.packages if inventory else ())
         if query in f"{package.name} {package.origin}".lower()
-        and (not only_vulnerable or package in findings.faults)
+        and (not only_vulnerable or package in findings.vulnerabilities)
     ]
     return render(
         "packages.html",
         words=query,
         only_faults=only_vulnerable,
         packages=packages,
-        faults=findings.faults,
+        faults=findings.vulnerabilities,
         unchecked=findings.unchecked,
         fault_count=findings.count,
         knows_faults=finder is not None,
@@ -61,7 +61,7 @@ def search(request: WebRequest, connection: Connection) -> ViewResult:
     """Render a page of the caller's visible images that contain the package `?q=`."""
     paging = request.parse_paging(PAGE_SIZE)
     query = request.query("q")
-    images, count = find_images(connection, request.caller, query, **paging.window)
+    images, count = find_images(connection, request.caller, query, **paging.limit_offset)
     return request.render(
         "package_search.html", words=query, found=images, part=paging.with_count(count)
     )

@@ -26,7 +26,7 @@ async def send_reset_link(request: WebRequest) -> ViewResult:
     Raises Unsupported if email is not configured, and TooManyAttempts above the client's hourly
     limit.
     """
-    mailer = request.services.post
+    mailer = request.services.mailer
     login = request.form["name"].lower()
     if not mailer.is_enabled:
         raise Unsupported("this hub doesn't send email: an administrator can set a new password")

@@ -41,7 +41,7 @@ def _load_page(
     order = request.query("sort")
     order = order if order in catalog.ORDERINGS else catalog.BEST_MATCH
     repositories, count = find(
-        connection, request.caller, words=query, ordering=order, **paging.window
+        connection, request.caller, words=query, ordering=order, **paging.limit_offset
     )
     return {
         "repositories": repositories,

@@ -46,7 +46,7 @@ async def _invite_or_revoke(
     emails = invitations.split_addresses(form["emails"])[:MAX_INVITEES]
     if not emails:
         raise InvalidArgument("an email address is required")
-    request.services.post.charge_account(inviter, len(emails))
+    request.services.mailer.charge_account(inviter, len(emails))
     invite = partial(invitations.invite, role=form["role"] or "member", team=form["team"])
     secrets = await request.write(
         lambda connection: [
@@ -57,7 +57,7 @@ async def _invite_or_revoke(
     links = [
         (email, request.send_invitation(email, secret, name, inviter)) for email, secret in secrets
     ]
-    if request.services.post.is_enabled:
+    if request.services.mailer.is_enabled:
         return request.redirect(path, note="invited")
     return await request.run_view(page, made=links)
 

@@ -22,7 +22,7 @@ async def send_confirmation_email(request: WebRequest, account: Account) -> None
 
     Raises TooManyAttempts if the account has triggered too many emails.
     """
-    mailer = request.services.post
+    mailer = request.services.mailer
     if mailer.is_enabled:
         mailer.charge_account(account.name)
         secret = await request.write(links.create_for_account, links.CONFIRM, account)
@@ -49,12 +49,12 @@ async def log_in(request: WebRequest) -> ViewResult:
     next_path = sanitize_redirect_path(request.form["next"])
     attempt = LoginAttempt(form["name"], form["password"], request.address)
     try:
-        account = await services.workers.run(services.logins.authenticate_password, attempt)
+        account = await services.workers.run(services.authenticator.authenticate_password, attempt)
     except (Unauthenticated, Unavailable, TooManyAttempts) as error:
         return render_login_error(request, "login.html", error, next=next_path)
     if account.has_codes:
         return request.render(
-            "code.html", ticket=services.second_step.issue_ticket(account), next=next_path
+            "code.html", ticket=services.two_factor.issue_ticket(account), next=next_path
         )
     await request.open_session(account)
     return request.redirect(next_path)
@@ -77,7 +77,7 @@ async def submit_code(request: WebRequest) -> ViewResult:
     """
     ticket = request.form["ticket"]
     next_path = sanitize_redirect_path(request.form["next"])
-    check = request.services.second_step.authenticate
+    check = request.services.two_factor.authenticate
     try:
         account = await request.services.workers.run(
             check, ticket, request.form["code"], request.address
@@ -97,7 +97,7 @@ def log_out(request: WebRequest, connection: Connection) -> ViewResult:
     """
     sessions.close_session(connection, request.session_id)
     request.keep(SESSION_COOKIE, "", 0)
-    if request.services.company and request.require_account().by_oidc:
+    if request.services.sso_title and request.require_account().by_oidc:
         return request.redirect("/logout/company")
     return request.redirect("/", note="signed-out")
 

@@ -75,7 +75,7 @@ def set_member(request: WebRequest, connection: Connection) -> ViewResult:
     organisation = request.require_ownership(connection)
     name = request.form["member"].lower()
     role = None if request.form["role"] == "none" else invitations.parse_role(request.form["role"])
-    choice = request.read_handover_choice(
+    choice = request.read_takeover_choice(
         f"Change the role of {name}?" if role else f"Remove {name}?"
     )
     change_member(connection, organisation, name, role, choice)
@@ -85,8 +85,8 @@ def set_member(request: WebRequest, connection: Connection) -> ViewResult:
 def show_settings(request: WebRequest, connection: Connection) -> ViewResult:
     """Render the organisation's settings with its storage usage. Owners only."""
     organisation = request.require_ownership(connection)
-    usage = request.services.census.read_owner_usage(
-        connection, organisation, request.services.plan
+    usage = request.services.storage_usage.read_owner_usage(
+        connection, organisation, request.services.quotas
     )
     return make_organisation_renderer(request, organisation, "settings")(
         "organisation_settings.html", held=usage
@@ -108,7 +108,7 @@ def set_two_factor_required(request: WebRequest, connection: Connection) -> View
     Owners only. Asks first if webhooks or builds would stop.
     """
     organisation = request.require_ownership(connection)
-    choice = request.read_handover_choice("Require two-factor authentication?")
+    choice = request.read_takeover_choice("Require two-factor authentication?")
     change_two_factor_required(
         connection,
         organisation,

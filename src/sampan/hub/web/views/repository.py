@@ -51,12 +51,12 @@ def show_tags(request: WebRequest, connection: Connection) -> ViewResult:
     only_attached = request.query("attached") == "1"
     repository_id = visible.repository.id
     read = partial(tags.list_tags, connection, repository_id, name=name, attached=only_attached)
-    listed_tags, count = read(ordering=order, **requested.window)
+    listed_tags, count = read(ordering=order, **requested.limit_offset)
     paging = requested.with_count(count)
     if paging.page > paging.last:  # its tags were just removed
         paging = replace(paging, page=paging.last)
-        listed_tags, _ = read(ordering=order, **paging.window)
-    finder = request.services.faults
+        listed_tags, _ = read(ordering=order, **paging.limit_offset)
+    finder = request.services.vulnerability_finder
     images = {tag.platforms[0].digest for tag in listed_tags if tag.platforms}
     return make_repository_renderer(request, connection, visible, "/tags")(
         "tags.html",
@@ -100,7 +100,7 @@ async def show_tag(request: WebRequest) -> ViewResult:
     if image is not None:
         config = await services.workers.run(_read_config, services.storage, image.config_digest)
         steps = pair_with_layers(config, image.layers)
-    return render("tag.html", steps=steps, knows_faults=services.faults is not None)
+    return render("tag.html", steps=steps, knows_faults=services.vulnerability_finder is not None)
 
 
 def _read_config(storage: StorageDriver, digest: str) -> bytes:

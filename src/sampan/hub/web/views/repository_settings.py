@@ -47,7 +47,7 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
         request.form["name"],
         description=request.form["description"],
         is_private=request.form["visibility"] == "private",
-        quotas=request.services.plan,
+        quotas=request.services.quotas,
     )
     return request.redirect_to_repository(repository, "", "created")
 
@@ -64,7 +64,7 @@ def show_settings(request: WebRequest, connection: Connection) -> ViewResult:
 def save(request: WebRequest, connection: Connection) -> ViewResult:
     """Save the description and overview, and redirect to the settings. Requires the edit right."""
     repository = request.require_right(connection).repository
-    quotas = request.services.plan
+    quotas = request.services.quotas
     description = request.form["description"]
     overview = request.form["full_description"]
     edits.edit(
@@ -84,7 +84,7 @@ def set_visibility(request: WebRequest, connection: Connection) -> ViewResult:
     if visibility not in {"public", "private"}:
         raise InvalidArgument("choose public or private")
     edits.edit(
-        connection, repository, is_private=visibility == "private", quotas=request.services.plan
+        connection, repository, is_private=visibility == "private", quotas=request.services.quotas
     )
     return request.redirect_to_repository(repository, "/settings")
 
@@ -104,7 +104,7 @@ def transfer(request: WebRequest, connection: Connection) -> ViewResult:
     """Transfer the repository to the form's owner and redirect. Requires the delete right."""
     request.require_right(connection, Right.DELETE)
     to = request.form["owner"].lower()
-    quotas = request.services.plan
+    quotas = request.services.quotas
     repository = moves.transfer(
         connection, request.caller, *request.repository, to=to, quotas=quotas
     )
@@ -125,7 +125,7 @@ async def remove(request: WebRequest) -> ViewResult:
             raise InvalidField("confirm", "type the repository's name to remove it")
         return edits.remove(connection, request.caller, *request.repository)
 
-    await request.services.drop_uploads(await request.write(delete_repository))
+    await request.services.remove_uploads(await request.write(delete_repository))
     return request.redirect("/", note="removed")
 
 
@@ -149,7 +149,9 @@ async def remove_tags(request: WebRequest) -> ViewResult:
             return make_repository_renderer(request, connection, visible, "/tags")(
                 "remove_tags.html", names=names
             )
-        edits.remove_tags(connection, visible.repository, names, services.plan, services.room)
+        edits.remove_tags(
+            connection, visible.repository, names, services.quotas, services.disk_space
+        )
         query = change_query(request.request.query).rstrip("?")
         return request.redirect_to_repository(visible.repository, f"/tags{query}", "removed")
 

@@ -38,7 +38,7 @@ async def begin_setup(request: WebRequest) -> ViewResult:
     Reuses a pending secret. Raises Conflict if two-factor authentication is already enabled.
     """
     account = request.require_account()
-    codes = request.services.second_step.codes
+    codes = request.services.two_factor.codes
     secret = await request.write(codes.begin_setup, account)
     qr_code = make_qr_code(
         secret, name=account.name, host=request.services.get_registry_host(request.request)
@@ -58,13 +58,11 @@ async def enable(request: WebRequest) -> ViewResult:
     services = request.services
 
     def enable_codes(connection: Connection) -> tuple[list[str], Account]:
-        recovery_codes = services.second_step.codes.enable(
-            connection, account, request.form["code"]
-        )
+        recovery_codes = services.two_factor.codes.enable(connection, account, request.form["code"])
         return recovery_codes, users.get(connection, account.name)
 
     recovery_codes, updated = await request.write(enable_codes)
-    session_id = await services.workers.run(services.logins.open_session, updated)
+    session_id = await services.workers.run(services.authenticator.open_session, updated)
     return await request.with_session(updated, session_id).run_view(
         show, recovery_codes=recovery_codes
     )
@@ -77,7 +75,7 @@ async def renew_or_disable(request: WebRequest) -> ViewResult:
     Disabling replaces all of the account's sessions with a new session.
     """
     account = request.require_account()
-    login = request.services.second_step
+    login = request.services.two_factor
     await request.services.workers.run(
         login.consume_code, account, request.form["code"], request.address
     )

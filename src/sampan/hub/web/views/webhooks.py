@@ -72,7 +72,7 @@ def show(request: WebRequest, connection: Connection, secret: str = "") -> ViewR
     """Render one webhook with a page of its deliveries, and its new `secret`, if any."""
     paging = request.parse_paging(DELIVERIES_PER_PAGE)
     (visible, webhook) = _get_webhook(request, connection)
-    page, count = deliveries.list_deliveries(connection, webhook.id, **paging.window)
+    page, count = deliveries.list_deliveries(connection, webhook.id, **paging.limit_offset)
     attempts = deliveries.list_attempts(connection, [delivery.id for delivery in page])
     return make_repository_renderer(request, connection, visible, "/webhooks")(
         "webhook.html",

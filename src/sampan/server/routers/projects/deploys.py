@@ -30,7 +30,7 @@ from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.service import CLIENT_LOST, DeployService
 from sampan.engine.updates.project import get_service
 from sampan.errors import Conflict, NotFound
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_error, find_status
@@ -41,7 +41,7 @@ from sampan.wire.projects.deploys import ChangeDriver, DeployRequest, RollbackRe
 _PROJECT_PATH = "/sampan/projects/{name}"
 
 
-class DeployRouter(Collaborator, kw_only=True):
+class DeployRouter(BaseComponent, kw_only=True):
     service: DeployService
 
     def routes(self) -> list[EngineRoute]:
@@ -98,7 +98,7 @@ class DeployRouter(Collaborator, kw_only=True):
             await self.service.actions.take_snapshots(run)
             return await streams.send_bytes(call, _stream_held(run), JSON)
         finally:
-            if not run.released.is_set():
+            if not run.client_done.is_set():
                 await asyncio.shield(run.cancel(CancelMode.YIELD, CLIENT_LOST))
 
     async def _follow_change(self, call: EngineCall) -> web.StreamResponse:
@@ -176,7 +176,7 @@ async def _stream_change(run: ChangeRun) -> AsyncIterator[bytes]:
     """
     async for event in run.follow():
         yield codec.encode(event)
-    if not run.concluded.is_set():
+    if not run.finished.is_set():
         return  # the engine is shutting down
     if run.is_complete:
         yield codec.encode({"Result": "done"})

@@ -25,7 +25,7 @@ from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.preview import preview_update
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
@@ -43,7 +43,7 @@ from sampan.wire.projects.replacement import (
 PAUSE_TIMEOUT_S = 300.0
 
 
-class UpdateRouter(Collaborator, kw_only=True):
+class UpdateRouter(BaseComponent, kw_only=True):
     replacer: Replacer
     rollback: DataRollback
     check_idle: Callable[[str], None]  # raises Conflict while a change of the project runs

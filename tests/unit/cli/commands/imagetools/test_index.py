@@ -22,7 +22,7 @@ def image(architecture, kind=OCI_MANIFEST, **more):
 
 def index(*sources):
     return describe(
-        json.dumps({"manifests": [source.entry for source in sources]}).encode(), OCI_INDEX
+        json.dumps({"manifests": [source.descriptor for source in sources]}).encode(), OCI_INDEX
     )
 
 
@@ -39,12 +39,12 @@ def platforms(combined):
 def test_images_become_one_index():
     combined = combine([AMD, ARM])
     assert platforms(combined) == ["amd64", "arm64"]
-    assert combined.entry == describe(combined.data, OCI_INDEX).entry
-    assert [number for _, number in combined.parts] == [0, 1]
+    assert combined.descriptor == describe(combined.data, OCI_INDEX).descriptor
+    assert [number for _, number in combined.entries] == [0, 1]
 
 
 def test_docker_manifests_get_a_docker_manifest_list():
-    assert combine([image("amd64", DOCKER_MANIFEST)]).entry["mediaType"] == DOCKER_INDEX
+    assert combine([image("amd64", DOCKER_MANIFEST)]).descriptor["mediaType"] == DOCKER_INDEX
 
 
 def test_a_single_index_is_unchanged():
@@ -59,7 +59,7 @@ def test_a_duplicate_image_is_listed_once():
 
 def test_attestations_stay_with_their_platform():
     about = {"vnd.docker.reference.type": "attestation-manifest"}
-    about["vnd.docker.reference.digest"] = ARM.entry["digest"]
+    about["vnd.docker.reference.digest"] = ARM.descriptor["digest"]
     source = index(AMD, ARM, image("unknown", annotations=about))
     assert platforms(combine([source], platforms=["linux/arm64"])) == ["arm64", "unknown"]
     assert platforms(combine([source], platforms=["linux/amd64"])) == ["amd64"]

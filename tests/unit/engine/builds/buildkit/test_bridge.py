@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.builder.cache.namespace import NAMESPACE_ARGUMENT
-from sampan.builder.entitlements import NotEntitled
+from sampan.builder.entitlements import EntitlementNotGranted
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import FrontendResult
 from sampan.engine.builds.buildkit.running import RunningBuild
@@ -24,7 +24,7 @@ def run(monkeypatch):
         return FrontendResult()
 
     async def main(build_of, *requests):
-        bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
+        bridge = Bridge(jobs=None, posted_uploads=None, worker=None, make_methods=None)
         build = build_of(RunningBuild(SolveRequest(Ref="a")))
         for attributes in requests:
             await bridge.run_frontend(build, "dockerfile.v0", attributes, {})
@@ -41,14 +41,18 @@ def test_a_frontend_is_confined_to_the_cache_namespace_of_its_build(run):
         return client
 
     solved = run(place, {f"build-arg:{NAMESPACE_ARGUMENT}": "bob"})
-    assert solved.attributes[f"build-arg:{NAMESPACE_ARGUMENT}"] == solved.call.space == "alice"
+    assert (
+        solved.attributes[f"build-arg:{NAMESPACE_ARGUMENT}"]
+        == solved.call.cache_namespace
+        == "alice"
+    )
 
 
 def test_a_frontend_gets_the_hosts_network_only_if_its_client_has_it(run):
     wish = {"force-network-mode": "host"}
-    with pytest.raises(NotEntitled, match=r"network\.host is not allowed"):
+    with pytest.raises(EntitlementNotGranted, match=r"network\.host is not allowed"):
         run(lambda client: client.create_child({}), wish)
-    with pytest.raises(NotEntitled):
+    with pytest.raises(EntitlementNotGranted):
         run(lambda client: client, {}, wish)
     assert run(lambda client: client, wish, wish, wish).attributes["force-network-mode"] == "host"
 

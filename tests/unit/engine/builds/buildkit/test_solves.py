@@ -22,7 +22,7 @@ async def test_sources_being_fetched_are_cleaned_up_with_the_build(tmp_path):
         begun.set()
         await asyncio.Event().wait()
 
-    bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
+    bridge = Bridge(jobs=None, posted_uploads=None, worker=None, make_methods=None)
     solves = Solves(bridge=bridge, exporter=None, history=BuildHistory(tmp_path, Workers()))
     solving = asyncio.create_task(solves.solve(SolveRequest(Ref="a")))
     build = await bridge.running.get("a")

@@ -69,9 +69,9 @@ def test_pulls_and_warnings():
     assert told(
         progress.UserNotice("careful", is_warning=True),
         progress.StepStarted(1, 1, "FROM x", "[1/1]"),
-        progress.Pulling(layer),
-        progress.Pulling({"id": "abc", "status": "Pull complete"}),
-        progress.Pulling({"status": "Digest: x"}),
+        progress.PullProgress(layer),
+        progress.PullProgress({"id": "abc", "status": "Pull complete"}),
+        progress.PullProgress({"status": "Digest: x"}),
     ) == [
         b"careful",
         ("[1/1] FROM x", False, False, ""),
@@ -137,7 +137,7 @@ async def test_a_stalled_watcher_blocks_no_process(monkeypatch):
 
 def test_a_warning_names_the_page_of_its_rule():
     log = StatusLog()
-    Vertices(log, "r")(progress.LintFound("FromAsCasing", "text", "", SourceRange(2, 2)))
+    Vertices(log, "r")(progress.LintReported("FromAsCasing", "text", "", SourceRange(2, 2)))
     assert log.updates[0].warnings[0].url.endswith("/from-as-casing/")
 
 

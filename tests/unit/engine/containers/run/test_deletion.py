@@ -3,7 +3,7 @@ from unittest.mock import AsyncMock
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.run.deletion import ContainerDeleter
-from sampan.engine.trash.container_trash import TrashKeeper
+from sampan.engine.trash.container_trash import ContainerTrashAdapter
 from sampan.engine.volumes import Volumes
 from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Documents
@@ -17,7 +17,7 @@ async def test_a_volume_is_retained_for_a_container_being_created(
     events = shared["events"]
     store = VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
     volumes = Volumes(store=store, users=registry, events=events, workers=Workers())
-    keeper = TrashKeeper(**shared, trash=None, volumes=volumes)
+    keeper = ContainerTrashAdapter(**shared, trash=None, volumes=volumes)
     eraser = ContainerDeleter(
         **shared, hub=AttachHub(), rootfs=AsyncMock(), volumes=volumes, trash=keeper
     )

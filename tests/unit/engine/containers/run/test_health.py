@@ -35,7 +35,7 @@ async def test_probes_continue_when_the_host_is_short_of_resources(registry, mon
     monkeypatch.setattr(Documents, "put", Mock(side_effect=OSError(28, "No space left on device")))
     probes = Probes()
     events = EventLog()
-    unused = {"live": LiveContainers(), "paths": None, "workers": None, "get_reactions": None}
+    unused = {"live": LiveContainers(), "paths": None, "workers": None, "get_actions": None}
     unused["claims"] = make_claims(registry, unused["live"], None, None)
     checks = HealthChecks(
         registry=registry, execs=probes, events=events, background=background, **unused

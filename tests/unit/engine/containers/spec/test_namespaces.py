@@ -5,7 +5,7 @@ import pytest
 
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import RunState
-from sampan.engine.containers.spec.namespaces import CannotJoin, NamespaceResolver
+from sampan.engine.containers.spec.namespaces import NamespaceJoinError, NamespaceResolver
 from sampan.wire.containers import HostSettings
 from unit.engine.containers.samples import container
 
@@ -43,5 +43,5 @@ def test_ipc_that_is_shared_already_may_be_shared_again():
     ids=["pid-stopped", "ipc-stopped", "pid-missing", "ipc-private"],
 )
 def test_unjoinable_namespaces_are_reported_with_docker_messages(host, text):
-    with pytest.raises(CannotJoin, match=text):
+    with pytest.raises(NamespaceJoinError, match=text):
         resolved(**host)

@@ -2,7 +2,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, NoUserNamespace, Remapping
+from sampan.engine.containers.spec.user_namespace import (
+    NO_REMAPPING,
+    Remapping,
+    UserNamespaceConflict,
+)
 from sampan.wire.containers import HostSettings
 
 USERNS = SimpleNamespace(get_id_map="ids")
@@ -19,7 +23,7 @@ def test_containers_get_the_user_namespace_unless_they_request_userns_host():
 @pytest.mark.parametrize("settings", FORBIDDEN)
 def test_options_that_need_the_host_userns_are_refused_but_existing_containers_run(settings):
     remapping = Remapping(USERNS)
-    with pytest.raises(NoUserNamespace):
+    with pytest.raises(UserNamespaceConflict):
         remapping.check(HostSettings(**settings))
     assert remapping.get_userns(HostSettings(**settings)) is None
     remapping.check(HostSettings(**settings, UsernsMode="host"))
@@ -27,5 +31,5 @@ def test_options_that_need_the_host_userns_are_refused_but_existing_containers_r
 
 
 def test_writable_cgroups_are_refused():
-    with pytest.raises(NoUserNamespace, match="WritableCgroups"):
+    with pytest.raises(UserNamespaceConflict, match="WritableCgroups"):
         Remapping(USERNS).check(HostSettings(SecurityOpt=["writable-cgroups=true"]))

@@ -76,27 +76,27 @@ class Deployment:
         changes = ProjectChanges(context.api, self._project.name, display, context.warn)
         is_stored = bool(self._options.apply.command) and changes.refresh_head()
         for _ in range(MAX_PLAN_ATTEMPTS):
-            apply, plan = convergence.plan(changes if is_stored else None)
+            executor, plan = convergence.plan(changes if is_stored else None)
             print_warnings(context, plan)
             try:
                 if plan.is_run_by_engine:
-                    request = self._make_request(changes, apply, plan)
-                    apply.prepare_for_engine(plan)
+                    request = self._make_request(changes, executor, plan)
+                    executor.prepare_for_engine(plan)
                     changes.deploy(request, is_attached=self._options.is_attached)
                 else:
-                    with self._record(changes, apply, plan) if is_stored else nullcontext():
-                        self._apply_from_client(apply, select(plan), display)
+                    with self._record(changes, executor, plan) if is_stored else nullcontext():
+                        self._apply_from_client(executor, select(plan), display)
             except PlanOutdated:
                 continue
             except SampanError:
                 if self._jobs and not is_stored:
                     self._jobs.warn_of_other_versions()
                 raise
-            return apply, plan
+            return executor, plan
         raise PlanOutdated(self._project.name)
 
     def _make_request(
-        self, changes: ProjectChanges, apply: PlanExecutor, plan: ProjectPlan
+        self, changes: ProjectChanges, executor: PlanExecutor, plan: ProjectPlan
     ) -> Json:
         """Build the engine's request for a change, with a new change ID.
 
@@ -114,37 +114,37 @@ class Deployment:
             if is_checked
             and is_updated_by_engine(project, service, by_default=options.plan.rolling)
         )
-        builder = TargetBuilder(apply, plan)
+        builder = TargetBuilder(executor, plan)
         target = builder.build(checked)
         target["IsAtomic"] = atomic and plan.is_run_by_engine
         target["Wait"] = wait
         target["Jobs"] = (
-            self._jobs.make_target_entries(apply.project, builder.names) if self._jobs else []
+            self._jobs.make_target_entries(executor.project, builder.names) if self._jobs else []
         )
         return {
             "Id": make_change_id(),
             "Command": options.apply.command,
-            "Last": changes.last,
-            "Seen": [container.id for container in apply.observed.containers],
+            "Last": changes.last_number,
+            "Seen": [container.id for container in executor.observed.containers],
             "Target": target,
         }
 
     def _record(
-        self, changes: ProjectChanges, apply: PlanExecutor, plan: ProjectPlan
+        self, changes: ProjectChanges, executor: PlanExecutor, plan: ProjectPlan
     ) -> AbstractContextManager[None]:
         """Return a context manager that records a client-executed change on the engine.
 
         It also holds the project's lock if the plan replaces or removes containers, or changes the
         jobs of a project that has containers.
         """
-        request = self._make_request(changes, apply, plan)
+        request = self._make_request(changes, executor, plan)
         # The engine must see the containers and jobs that a rollback would restore.
         has_jobs = request["Target"]["Jobs"] and request["Seen"]
         is_replacing = has_jobs or any(action.kind in _REMOVING_KINDS for action in plan.actions)
         return changes.hold_lock(request) if is_replacing else changes.record(request)
 
     def _apply_from_client(
-        self, apply: PlanExecutor, plan: ProjectPlan, display: StepDisplay
+        self, executor: PlanExecutor, plan: ProjectPlan, display: StepDisplay
     ) -> None:
         """Execute the plan from the client, update the jobs, and wait for the containers.
 
@@ -152,13 +152,13 @@ class Deployment:
         for the newly started containers of rolling-update services.
         """
         options = self._options
-        apply.run(plan)
+        executor.run(plan)
         if self._jobs:
-            self._jobs.apply(apply.project, apply.containers.map_names(), display)
+            self._jobs.apply(executor.project, executor.containers.map_names(), display)
         if self._flags.get_bool("wait"):
-            members = apply.containers.group_by_service()
+            containers = executor.containers.group_by_service()
             wait_until_running(
-                self._context.api, self._project, display, members, options.apply.wait_timeout_s
+                self._context.api, self._project, display, containers, options.apply.wait_timeout_s
             )
         elif options.plan.start and not (options.is_attached or self._is_scale):
-            apply.await_new_containers(rolling=options.plan.rolling)
+            executor.await_new_containers(rolling=options.plan.rolling)

@@ -65,22 +65,22 @@ class GeneratedSbom(Struct, frozen=True):
 class AttestationInputs(Struct, frozen=True, kw_only=True):
     """The details of one build that its attestations report.
 
-    `bases` are its base images by name, `own_bases` those of each of several platforms;
+    `bases` are its base images by name, `bases_by_platform` those of each of several platforms;
     `attributes` are the request's; `scans` are the generator's results by image id.
     """
 
-    attested: AttestationOptions = field(default_factory=AttestationOptions)
+    options: AttestationOptions = field(default_factory=AttestationOptions)
     bases: Mapping[str, Image]
     filename: str
-    text: str
+    dockerfile_text: str
     attributes: Mapping[str, str] = field(default_factory=dict)
-    begun_ns: int
-    own_bases: Mapping[Platform, Mapping[str, Image]] = field(default_factory=dict)
+    started_ns: int
+    bases_by_platform: Mapping[Platform, Mapping[str, Image]] = field(default_factory=dict)
     scans: Mapping[Digest, Sequence[GeneratedSbom]] = field(default_factory=dict)
 
     def for_platform(self, platform: Platform) -> "AttestationInputs":
         """Return a copy with the base images of one platform."""
-        return replace(self, bases=self.own_bases.get(platform, self.bases))
+        return replace(self, bases=self.bases_by_platform.get(platform, self.bases))
 
 
 def parse_attestation_options(attributes: Mapping[str, str]) -> AttestationOptions:
@@ -165,7 +165,7 @@ def make_provenance(
     contexts and the Dockerfile. `digests` are those of the base images, by name, as registries know
     them.
     """
-    is_max = inputs.attested.provenance == "max"
+    is_max = inputs.options.provenance == "max"
     args = {
         name: redact_credentials(value)
         for name, value in inputs.attributes.items()
@@ -173,7 +173,7 @@ def make_provenance(
     }
     metadata: dict[str, object] = {
         "invocationId": reference,
-        "startedOn": gotime.format_ns(inputs.begun_ns),
+        "startedOn": gotime.format_ns(inputs.started_ns),
         "finishedOn": gotime.format_ns(gotime.now_ns()),
         "buildkit_completeness": {"request": is_max, "resolvedDependencies": False},
     }
@@ -181,20 +181,20 @@ def make_provenance(
         source = {
             "filename": inputs.filename,
             "language": "Dockerfile",
-            "data": inputs.text.encode("utf-8", "surrogateescape"),
+            "data": inputs.dockerfile_text.encode("utf-8", "surrogateescape"),
         }
         metadata["buildkit_metadata"] = {"source": {"infos": [source]}}
-    if inputs.attested.is_reproducible:
+    if inputs.options.is_reproducible:
         metadata["buildkit_reproducible"] = True
     locals_ = [{"name": name} for name in ("context", "dockerfile")]
     request = {"frontend": "dockerfile.v0", "args": args, "locals": locals_}
     dependencies = [
         _describe_base(name, image, digests.get(name, "")) for name, image in inputs.bases.items()
     ]
-    builder = {"id": inputs.attested.builder_id}
+    builder = {"id": inputs.options.builder_id}
     platform = str(host_platform())
-    kind = f"{_PROVENANCE_TYPE}{inputs.attested.version}"
-    if inputs.attested.version == "v0.2":
+    kind = f"{_PROVENANCE_TYPE}{inputs.options.version}"
+    if inputs.options.version == "v0.2":
         return kind, {
             "builder": builder,
             "buildType": _V02_BUILD_TYPE,

@@ -29,7 +29,7 @@ class Attester(Struct, frozen=True):
     """Makes the attestations of the build `reference`; `packages` are by image id."""
 
     images: ImageStore
-    facts: AttestationInputs | None
+    inputs: AttestationInputs | None
     reference: str
     packages: Mapping[Digest, ScannedPackages]
 
@@ -60,26 +60,26 @@ class Attester(Struct, frozen=True):
     def _list_predicates(self, image: Image, platform: Platform) -> list[tuple[str, str, object]]:
         """Return file name, type and content of each predicate: provenance, then the SBOMs."""
         predicates: list[tuple[str, str, object]] = []
-        if self.facts is not None and self.facts.attested.provenance:
-            inputs = self.facts.for_platform(platform)
+        if self.inputs is not None and self.inputs.options.provenance:
+            inputs = self.inputs.for_platform(platform)
             find_digest = self.images.root_manifests.find_for_image  # the image's registry digest
             digests = {name: find_digest(base.id) or "" for name, base in inputs.bases.items()}
             kind, predicate = make_provenance(inputs, reference=self.reference, digests=digests)
-            predicates.append((inputs.attested.filename, kind, predicate))
+            predicates.append((inputs.options.filename, kind, predicate))
         if image.id in self.packages:
             document = make_document(image.id, self.packages[image.id])
             predicates.append(("sbom.spdx.json", SBOM_TYPE, document))
-        if self.facts is not None:
-            scans = self.facts.scans.get(image.id, ())
+        if self.inputs is not None:
+            scans = self.inputs.scans.get(image.id, ())
             predicates += [(scan.name, SBOM_TYPE, scan.predicate) for scan in scans]
         return predicates
 
 
 async def make_attester(result: BuildResult, builds: Builds) -> Attester:
     """Return the build's attester; scan the images first if the built-in SBOM is requested."""
-    inputs = result.facts if result.attested else None
+    inputs = result.attestation_inputs if result.attested else None
     packages = {}
-    if inputs is not None and inputs.attested.sbom and not inputs.attested.generator:
+    if inputs is not None and inputs.options.sbom and not inputs.options.generator:
         for image in result.images.values():
             async with builds.mount_readonly(ImageState(image)) as tree:
                 packages[image.id] = await read_packages(tree, builds.workers)
@@ -90,7 +90,7 @@ class ExportCall(Struct, frozen=True):
     """A result with its attestations, for one exporter of the client in `session`."""
 
     result: BuildResult
-    evidence: Attester
+    attester: Attester
     exporter: Exporter
-    number: int
+    exporter_index: int
     session: str

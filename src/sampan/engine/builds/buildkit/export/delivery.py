@@ -54,10 +54,12 @@ class ResultSender(StoreUser, kw_only=True):
             digest = await self._push(named_image, name, call, vertex)
             if digest:
                 named_image = NamedImage(named_image.image, digest)
-                top = await self.workers.run(self.images.root_manifests.find_descriptor, digest)
+                root_descriptor = await self.workers.run(
+                    self.images.root_manifests.find_descriptor, digest
+                )
                 response = (
-                    make_exporter_response(top)
-                    if top is not None
+                    make_exporter_response(root_descriptor)
+                    if root_descriptor is not None
                     else {"containerimage.digest": digest}
                 )
         return response
@@ -101,25 +103,27 @@ class ResultSender(StoreUser, kw_only=True):
                 await copy_blob(store, blob, self.content, self.workers)
         else:
             write = partial(self._write_archive, copy)
-            await send_bytes(caller, call.number, stream_from_thread(write))
+            await send_bytes(caller, call.exporter_index, stream_from_thread(write))
         name_entry = {"image.name": ",".join(map(str, names))} if names else {}
-        return {**make_exporter_response(published.top), **name_entry}
+        return {**make_exporter_response(published.descriptor), **name_entry}
 
     def _find_blobs(self, published: StoredResult, names: Sequence[Reference]) -> PublishedCopy:
         """Collect the stored manifests and blobs of a build's result, for its export."""
-        copy = find_published_copy(self.images, self.content, published.found, names)
+        copy = find_published_copy(self.images, self.content, published.named_image, names)
         assert copy is not None  # all of it was written a moment ago, and is leased
-        return replace(copy, top=published.top)
+        return replace(copy, root=published.descriptor)
 
     def _write_archive(self, copy: PublishedCopy, out: BlockingSink) -> None:
         ImageSaver(self.content).save([], out, [copy])
 
 
-def make_exporter_response(top: Descriptor) -> dict[str, str]:
-    """Return `containerimage.digest` and `containerimage.descriptor` (base64 JSON) for `top`."""
+def make_exporter_response(root_descriptor: Descriptor) -> dict[str, str]:
+    """Return `containerimage.digest` and `containerimage.descriptor` (base64 JSON) for
+    `root_descriptor`.
+    """
     return {
-        "containerimage.digest": top.digest,
-        "containerimage.descriptor": b64encode(msgspec.json.encode(top)).decode(),
+        "containerimage.digest": root_descriptor.digest,
+        "containerimage.descriptor": b64encode(msgspec.json.encode(root_descriptor)).decode(),
     }
 
 

@@ -64,7 +64,7 @@ class ResultExporter(ResultWriter, kw_only=True):
     tagger: Tagger
     builds: Builds
     files: FilesExporter
-    deliverer: ResultSender
+    sender: ResultSender
 
     async def export(
         self,
@@ -98,7 +98,7 @@ class ResultExporter(ResultWriter, kw_only=True):
                 else:  # an archive or a layout, which gets no name here
                     with self.leases.hold() as lease:
                         published = await self.workers.run(self.write, call, lease)
-                        response |= await self.deliverer.send(published, call)
+                        response |= await self.sender.send(published, call)
         return response
 
     async def _export_to_store(self, call: ExportCall, vertex: VertexProgress) -> dict[str, str]:
@@ -120,19 +120,19 @@ class ResultExporter(ResultWriter, kw_only=True):
             if result.is_index or naming.needs_digest or (naming.tags and has_format(exporter)):
                 published = await self.workers.run(self.write, call, lease, naming)
                 kind = "manifest list" if result.is_index else "manifest"
-                vertex.update_status(f"exporting {kind} {published.top.digest}", done=True)
-                response = make_exporter_response(published.top)
-                named_image = published.found
+                vertex.update_status(f"exporting {kind} {published.descriptor.digest}", done=True)
+                response = make_exporter_response(published.descriptor)
+                named_image = published.named_image
             else:
                 vertex.update_status(f"writing image {result.image.id}", done=True)
                 named_image = NamedImage(await self._annotate(result.image, exporter))
             for name in naming.tags:
-                if named_image.top is None:
+                if named_image.root_digest is None:
                     await self.tagger.apply_tag(named_image.image, name)
                 else:
                     self.builds.events.publish_named("tag", named_image.image, name.familiar)
                 vertex.update_status(f"naming to {name}", done=True)
-            response |= await self.deliverer.push(named_image, naming.pushes, call, vertex)
+            response |= await self.sender.push(named_image, naming.pushes, call, vertex)
         return response | ({"image.name": naming.response_names} if naming.response_names else {})
 
     async def _annotate(self, image: Image, exporter: Exporter) -> Image:

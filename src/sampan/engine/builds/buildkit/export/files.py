@@ -22,13 +22,13 @@ from sampan.engine.builds.builds import Builds
 from sampan.lib.concurrency.thread_streams import stream_from_thread
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.diff import write_tree
 from sampan.wire.buildkit.control import Exporter
 
 
-class FilesExporter(Collaborator, kw_only=True):
+class FilesExporter(BaseComponent, kw_only=True):
     builds: Builds
     sessions: ClientSessions
     workers: Workers
@@ -47,12 +47,12 @@ class FilesExporter(Collaborator, kw_only=True):
                     write = partial(write_tree, tree.root, max_mtime_ns=epoch_ns)
                 else:
                     write = partial(write_tar, tree, epoch_ns)
-                await send_bytes(caller, call.number, stream_from_thread(write))
+                await send_bytes(caller, call.exporter_index, stream_from_thread(write))
                 return
             delete_others = call.exporter.Attrs.get("mode") == "delete"
             await send_files(
                 caller,
-                call.number,
+                call.exporter_index,
                 tree,
                 self.workers,
                 max_mtime_ns=epoch_ns,
@@ -79,7 +79,7 @@ class FilesExporter(Collaborator, kw_only=True):
             if result.attested:
                 files = partial(_hash_files, tree)
                 statements = await self.workers.run(
-                    call.evidence.attest_files, image, platform, files
+                    call.attester.attest_files, image, platform, files
                 )
                 suffix = f".{directory}" if len(result.images) > 1 and not is_split else ""
                 attestations = _make_attestation_tree(statements, exporter, suffix)

@@ -46,8 +46,8 @@ class StoredResult(Struct, frozen=True):
     `named_image` is its image for the host platform.
     """
 
-    top: Descriptor
-    found: NamedImage
+    descriptor: Descriptor
+    named_image: NamedImage
 
 
 class ResultWriter(IndexWriter, kw_only=True):
@@ -72,7 +72,9 @@ class ResultWriter(IndexWriter, kw_only=True):
             annotations = select_image_annotations(exporter, MANIFEST_DESCRIPTOR_LEVEL)
         if annotations:
             top = msgspec.structs.replace(top, annotations=annotations)
-        named_image = self.publish(top, parts, tags=naming.tags, repositories=naming.known_as)
+        named_image = self.publish(
+            top, parts, tags=naming.tags, repositories=naming.digest_repositories
+        )
         return StoredResult(top, NamedImage(named_image, top.digest))
 
     def _write_index(
@@ -95,7 +97,7 @@ class ResultWriter(IndexWriter, kw_only=True):
             part = IndexPart(
                 image,
                 manifest,
-                call.evidence.attest(image, manifest.digest, names, platform),
+                call.attester.attest(image, manifest.digest, names, platform),
                 platform=platform,
                 annotations=select_annotations(exporter, MANIFEST_DESCRIPTOR_LEVEL, platform),
             )

@@ -26,13 +26,13 @@ class ImageNaming(Struct, frozen=True):
     """
 
     tags: tuple[Reference, ...] = ()
-    known_as: tuple[str, ...] = ()
+    digest_repositories: tuple[str, ...] = ()
     pushes: tuple[Reference, ...] = ()
 
     @property
     def needs_digest(self) -> bool:
         """Return whether the manifest's digest is needed before the image gets its names."""
-        return bool(self.known_as) or any(push not in self.tags for push in self.pushes)
+        return bool(self.digest_repositories) or any(push not in self.tags for push in self.pushes)
 
     @property
     def response_names(self) -> str:

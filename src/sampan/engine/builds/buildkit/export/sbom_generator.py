@@ -51,7 +51,7 @@ _MOUNTS = (
 )
 
 
-class BadScan(InvalidArgument):
+class InvalidSbomScan(InvalidArgument):
     def __init__(self, generator: str, reason: str) -> None:
         super().__init__(f"{generator} is not an SBOM generator: {reason}")
 
@@ -95,12 +95,12 @@ async def _scan_image(
 ) -> tuple[GeneratedSbom, ...]:
     """Run the generator with the image's files mounted, and return the scans that it wrote.
 
-    Its output goes to `vertex`. Raises RunFailed for a nonzero exit status, and BadScan.
+    Its output goes to `vertex`. Raises RunFailed for a nonzero exit status, and InvalidSbomScan.
     """
     config = generator.spec.config
     argv = (*(config.Entrypoint or ()), *(config.Cmd or ()))
     if not argv:
-        raise BadScan(options.generator, "it has no command")
+        raise InvalidSbomScan(options.generator, "it has no command")
     inputs = (ImageState(generator), ImageState(image))
     async with (
         tools.step_mounts.prepare(_MOUNTS, inputs) as prepared,
@@ -137,39 +137,39 @@ async def _show_output(vertex: VertexProgress, data: bytes, is_stderr: bool) -> 
 def _read_scans(directory: Path, generator: str) -> tuple[GeneratedSbom, ...]:
     """Read the scans in a directory, that of the build result first.
 
-    Raises BadScan if there is none, or one is invalid.
+    Raises InvalidSbomScan if there is none, or one is invalid.
     """
     names = [path.name for path in directory.iterdir()]
     names.sort(key=lambda name: (name.partition(".")[0] != _CORE_SCAN_NAME, name))
     if not names:
-        raise BadScan(generator, "it wrote no scan result")
+        raise InvalidSbomScan(generator, "it wrote no scan result")
     return tuple(_read_scan(directory, name, generator) for name in names)
 
 
 def _read_scan(directory: Path, name: str, generator: str) -> GeneratedSbom:
     """Read and validate an untrusted scan result.
 
-    Symlinks cannot escape `directory`. Raises BadScan unless it is a regular `.spdx.json` file of
-    at most 40 MiB, with an in-toto SPDX statement that has no subjects.
+    Symlinks cannot escape `directory`. Raises InvalidSbomScan unless it is a regular `.spdx.json`
+    file of at most 40 MiB, with an in-toto SPDX statement that has no subjects.
     """
     # The name is used for an exported file, next to provenance.json.
     if not name.endswith(_SCAN_SUFFIX):
-        raise BadScan(generator, f"{name} doesn't end with {_SCAN_SUFFIX}")
+        raise InvalidSbomScan(generator, f"{name} doesn't end with {_SCAN_SUFFIX}")
     try:
         fd = open_regular_beneath(directory, name)
     except OSError as error:
-        raise BadScan(generator, f"{name} is not a regular file") from error
+        raise InvalidSbomScan(generator, f"{name} is not a regular file") from error
     with os.fdopen(fd, "rb") as file:
         text = file.read(_MAX_SCAN_BYTES + 1)
     if len(text) > _MAX_SCAN_BYTES:
-        raise BadScan(generator, f"{name} exceeds {_MAX_SCAN_BYTES} bytes")
+        raise InvalidSbomScan(generator, f"{name} exceeds {_MAX_SCAN_BYTES} bytes")
     try:
         statement = msgspec.json.decode(text, type=_Statement)
         predicate = msgspec.json.decode(statement.predicate)
     except msgspec.MsgspecError as error:
-        raise BadScan(generator, f"{name} is not an in-toto statement: {error}") from error
+        raise InvalidSbomScan(generator, f"{name} is not an in-toto statement: {error}") from error
     if statement.predicateType != SBOM_TYPE:
-        raise BadScan(generator, f"{name} is of type {statement.predicateType!r}")
+        raise InvalidSbomScan(generator, f"{name} is of type {statement.predicateType!r}")
     if statement.subject:
-        raise BadScan(generator, f"{name} has subjects of its own, which are not supported")
+        raise InvalidSbomScan(generator, f"{name} has subjects of its own, which are not supported")
     return GeneratedSbom(name, predicate)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from sampan.builder.exporters import store_child
 from sampan.builder.files.directory import DirectoryTree
-from sampan.builder.files.remote_sources import Downloaded, DownloadMismatch, digest_file
+from sampan.builder.files.remote_sources import DownloadedFile, DownloadMismatch, digest_file
 from sampan.builder.files.trees import FileTree
 from sampan.builder.files.virtual_trees import FlatTree
 from sampan.builder.git_url import GitUrl, check_git_url
@@ -199,7 +199,7 @@ class _RemoteSource(Struct, frozen=True):
         if address.startswith(UPLOAD_URL) and job.call.uploads is not None:
             path = await job.call.uploads.fetch(address)
             size_bytes = (await job.builds.workers.run(path.stat)).st_size
-            return self._make_tree(Downloaded(path, "download", size_bytes, 0))
+            return self._make_tree(DownloadedFile(path, "download", size_bytes, 0))
         download = await job.downloader.download(address)
         if expected := self.attributes.get("http.checksum", ""):
             digest = await job.builds.workers.run(digest_file, download.path)
@@ -207,7 +207,7 @@ class _RemoteSource(Struct, frozen=True):
                 raise DownloadMismatch(address, expected=expected, actual=digest)
         return self._make_tree(download)
 
-    def _make_tree(self, file: Downloaded) -> FileTree:
+    def _make_tree(self, file: DownloadedFile) -> FileTree:
         """Return a tree of this one file; attributes may set its name and mode (default 0600)."""
         name = Path(self.attributes.get("http.filename", "") or file.name).name
         mode = 0o600

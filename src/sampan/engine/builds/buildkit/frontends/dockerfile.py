@@ -21,7 +21,7 @@ from sampan.builder.dockerfile.syntax import find_syntax
 from sampan.builder.files.context import ContextTree, read_ignore_rules
 from sampan.builder.lower.scope import list_unused_arguments
 from sampan.builder.lower.stage import parse_environment
-from sampan.builder.named_contexts import NamedContext, NamedFiles
+from sampan.builder.named_contexts import ContextFiles, NamedContext
 from sampan.builder.ops.source import BuildContext, LocalBuildContext
 from sampan.engine.builds.buildkit.build_call import BuildCall, CustomFrontend, FrontendResult
 from sampan.engine.builds.buildkit.export.attestations import AttestationInputs
@@ -60,7 +60,7 @@ _CMDLINE_ATTRIBUTE = "cmdline"  # set by a frontend, which has read the `# synta
 
 async def build_dockerfile(
     jobs: BuildJobs,
-    posted: PostedUploads,
+    posted_uploads: PostedUploads,
     frontend: str,
     attributes: Mapping[str, str],
     call: BuildCall,
@@ -73,20 +73,20 @@ async def build_dockerfile(
     try:
         options = parse_options(frontend, attributes)
         call.vertices.explain = options.explain
-        for name in options.unknown:
+        for name in options.unknown_attributes:
             call.vertices.warn(f"[Warning] the frontend attribute {name} has no effect here")
         async with jobs.open(
-            replace(call, space=get_cache_namespace(options.spec.build_args))
+            replace(call, cache_namespace=get_cache_namespace(options.spec.build_args))
         ) as job:
             files = ClientFiles(job, options.sessions, options.shared_keys)
             run = job.builds.workers.run
             named_contexts = await run(
-                resolve_named_contexts, {} if options.question else options.named, files
+                resolve_named_contexts, {} if options.subrequest else options.named_contexts, files
             )
-            tree, source = await _read_dockerfile(files, options, posted)
+            tree, source = await _read_dockerfile(files, options, posted_uploads)
             syntax = None if _CMDLINE_ATTRIBUTE in attributes else find_syntax(source.text)
             if syntax is not None and not is_built_in(syntax[0]):
-                return FrontendResult(other=CustomFrontend(*syntax))
+                return FrontendResult(delegate=CustomFrontend(*syntax))
             ignore = source.ignore
             if ignore is None and tree is not None:
                 rules = await run(read_ignore_rules, tree, source.name)
@@ -94,13 +94,13 @@ async def build_dockerfile(
                 if ignore is None:
                     ignore = await files.fetch_ignore_file(options.context_directory)
                 rules = IgnoreRules(ignore)
-            if options.question:
+            if options.subrequest:
                 return await run(_handle_subrequest, job, options, source, rules)
             dockerfile = await run(_parse, source, options.spec.target, call.vertices)
             if tree is None:
                 used_paths = list_source_paths(dockerfile)
                 context: BuildContext = FetchedContext(
-                    files, options.context_directory, ignore=ignore, only=used_paths
+                    files, options.context_directory, ignore=ignore, paths=used_paths
                 )
             else:
                 context = LocalBuildContext(tree.without(rules.is_excluded) if rules else tree)
@@ -111,7 +111,7 @@ async def build_dockerfile(
 
 
 async def _read_dockerfile(
-    files: ClientFiles, options: FrontendOptions, posted: PostedUploads
+    files: ClientFiles, options: FrontendOptions, posted_uploads: PostedUploads
 ) -> tuple[ContextTree | None, DockerfileText]:
     """Return the context, or None if it is a client directory, and the Dockerfile.
 
@@ -120,7 +120,7 @@ async def _read_dockerfile(
     """
     job = files.job
     tree = None
-    if (path := await _fetch_context(job, options, posted)) is not None:
+    if (path := await _fetch_context(job, options, posted_uploads)) is not None:
         tree, name = await job.open_context(path, options.spec.filename)
         inputs = job.call.inputs
         is_separate = (
@@ -136,18 +136,18 @@ async def _read_dockerfile(
 
 
 async def _fetch_context(
-    job: BuildJob, options: FrontendOptions, posted: PostedUploads
+    job: BuildJob, options: FrontendOptions, posted_uploads: PostedUploads
 ) -> Path | None:
     """Fetch a context that is another build's result, an upload or a URL, and return its path.
 
     Returns None for a client directory.
     """
-    url = options.remote
+    url = options.context_url
     if options.context_directory in job.call.inputs:
         state = await job.builds.workers.run(get_input, job, options.context_directory)
         return (await job.stack.enter_async_context(job.builds.mount_readonly(state))).root
     if url.startswith(POSTED_URL):
-        await posted.receive(url, job.scratch / "upload")
+        await posted_uploads.receive(url, job.scratch / "upload")
         return job.scratch / "upload"
     if url.startswith(UPLOAD_URL):
         assert job.call.uploads is not None
@@ -174,9 +174,9 @@ def _handle_subrequest(
 
     text = source.text
     build_args = options.spec.build_args
-    if options.question == TARGETS_REQUEST:
+    if options.subrequest == TARGETS_REQUEST:
         description = describe_targets(parse_dockerfile(text), text)
-    elif options.question == OUTLINE_REQUEST:
+    elif options.subrequest == OUTLINE_REQUEST:
         description = describe_outline(
             parse_dockerfile(text), text, build_args, options.spec.target
         )
@@ -217,23 +217,23 @@ def _make_spec(
 ) -> BuildSpec:
     """Return the build's spec; narrow named directories to the paths that the file uses."""
     for name, named_context in named_contexts.items():
-        if isinstance(named_context, NamedFiles) and isinstance(
+        if isinstance(named_context, ContextFiles) and isinstance(
             named_context.context, FetchedContext
         ):
-            named_context.context.only = list_source_paths(
+            named_context.context.paths = list_source_paths(
                 dockerfile, name.partition(PLATFORM_SEPARATOR)[0]
             )
     return replace(
         options.spec,
         dockerfile=dockerfile,
         host=options.host,
-        named=named_contexts,
-        lent=job.client_secrets,
+        named_contexts=named_contexts,
+        secrets=job.client_secrets,
         entitlements=job.call.entitlements,
         excluded=rules.lint_predicate,
         inline_cache=any(export.kind == INLINE for export in job.call.exports),
         name=job.call.name,
-        keep=job.call.keep,
+        keep=job.call.retain_snapshot,
     )
 
 
@@ -272,16 +272,16 @@ async def _build_platforms(
     return FrontendResult(
         states[0],
         epoch_ns=parse_epoch_ns(options.spec.build_args),
-        answers=await job.export_caches(steps, states),
+        response=await job.export_caches(steps, states),
         platforms=dict(zip(options.platforms, states, strict=False)),
-        facts=AttestationInputs(
-            attested=options.attested,
+        attestation_inputs=AttestationInputs(
+            options=options.attestations,
             bases=bases,
-            own_bases=platform_bases,
+            bases_by_platform=platform_bases,
             filename=source.name,
-            text=source.text,
+            dockerfile_text=source.text,
             attributes=options.attributes,
-            begun_ns=started_ns,
+            started_ns=started_ns,
         ),
     )
 

@@ -88,7 +88,7 @@ async def run_frontend_image(
             cwd=image.spec.config.WorkingDir or "/",
             user="",
             network=_choose_network(image),
-            talk=connection.serve,
+            stdio_handler=connection.serve,
         )
         await connection.run(tools.session.run(step, connection.record_output))
 

@@ -72,8 +72,8 @@ def describe_lint(
     results: dict[str, object] = {"warnings": warnings, "sources": [source]}
     if failure is not None:
         message = format_failure(failure)
-        where = getattr(failure, "where", None)
-        results["buildError"] = {"message": message, "location": _make_location(where)}
+        source_range = getattr(failure, "where", None)
+        results["buildError"] = {"message": message, "location": _make_location(source_range)}
         lines.append(f"ERROR: {message}")
     report = "\n".join(lines).rstrip("\n") + "\n" if lines else ""
     return {
@@ -90,10 +90,10 @@ def make_rule_url(rule: str) -> str:
     return f"https://docs.docker.com/go/dockerfile/rule/{slug.lower()}/"
 
 
-def make_span(where: SourceRange) -> LintSpan:
-    return LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))
+def make_span(source_range: SourceRange) -> LintSpan:
+    return LintSpan(LintPosition(source_range.first_line), LintPosition(source_range.last_line))
 
 
-def _make_location(where: SourceRange | None) -> dict[str, object]:
+def _make_location(source_range: SourceRange | None) -> dict[str, object]:
     """Convert a range of Dockerfile lines to a location in the lint result."""
-    return {"sourceIndex": 0, "ranges": [] if where is None else [make_span(where)]}
+    return {"sourceIndex": 0, "ranges": [] if source_range is None else [make_span(source_range)]}

@@ -17,12 +17,12 @@ from msgspec import field
 from sampan.builder.files.trees import FileTree
 from sampan.builder.git_url import parse_git_url
 from sampan.builder.llb.lower import RESULT_IMAGE_PREFIX
-from sampan.builder.named_contexts import ContextImage, NamedContext, NamedFiles, NamedState
+from sampan.builder.named_contexts import ContextFiles, ContextImage, ContextState, NamedContext
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.session.client_files import ClientFiles, FetchedContext
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.lib.web.url_secrets import redact_credentials
 from sampan.oci.digest import Digest, sha256_of
 from sampan.wire.buildkit.common import Definition, Op, OpInput, OpMetadata, SourceOp
@@ -74,7 +74,7 @@ def is_result(definition: Definition) -> bool:
     return len(results) == 1 and len(definition.ops) == len(sources)
 
 
-class RemoteContext(Collaborator):
+class RemoteContext(BaseComponent):
     """See ops.source.BuildContext. A repository or an archive, which lives as long as the job."""
 
     url: str
@@ -104,11 +104,11 @@ def resolve_named_contexts(
         if value.startswith(_IMAGE_SCHEME):
             contexts[name] = ContextImage(value.removeprefix(_IMAGE_SCHEME))
         elif value.startswith(_LOCAL_PREFIX):
-            contexts[name] = NamedFiles(FetchedContext(files, value.removeprefix(_LOCAL_PREFIX)))
+            contexts[name] = ContextFiles(FetchedContext(files, value.removeprefix(_LOCAL_PREFIX)))
         elif value.startswith(_INPUT_PREFIX):
-            contexts[name] = NamedState(get_input(files.job, value.removeprefix(_INPUT_PREFIX)))
+            contexts[name] = ContextState(get_input(files.job, value.removeprefix(_INPUT_PREFIX)))
         elif parse_git_url(value) is not None or value.startswith(("http://", "https://")):
-            contexts[name] = NamedFiles(RemoteContext(value, files.job))
+            contexts[name] = ContextFiles(RemoteContext(value, files.job))
         else:
             redacted = redact_credentials(value)
             raise Unsupported(

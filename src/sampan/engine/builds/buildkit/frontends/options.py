@@ -72,7 +72,7 @@ _RESOLVE_MODES = frozenset({"", "default", "pull", "local"})
 _NETWORKS = {"": "", "default": "", "host": "host", "none": "none"}
 
 
-class BadAttribute(InvalidArgument):
+class InvalidFrontendAttribute(InvalidArgument):
     def __init__(self, name: str, value: str) -> None:
         super().__init__(f"invalid value {value!r} for {name}")
 
@@ -99,17 +99,17 @@ class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
     context_directory: str
     dockerfile_directory: str
     has_own_dockerfile: bool  # the client supplies the Dockerfile separately from the context
-    remote: str
+    context_url: str
     keeps_git_dir: bool
     sessions: Mapping[str, str]
     shared_keys: Mapping[str, str]  # equal keys identify the same client directory
-    named: Mapping[str, str]
+    named_contexts: Mapping[str, str]
     explain: bool  # report the reason for each cache miss
-    question: str  # subrequest id; if set, nothing is built
+    subrequest: str  # subrequest id; if set, nothing is built
     imports: tuple[CacheOption, ...]
-    attested: AttestationOptions
+    attestations: AttestationOptions
     attributes: Mapping[str, str]  # all of them
-    unknown: tuple[str, ...]  # unrecognized attribute names
+    unknown_attributes: tuple[str, ...]  # unrecognized attribute names
 
 
 def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptions:
@@ -152,23 +152,23 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
         context_directory=attributes.get("contextkey", "") or "context",
         dockerfile_directory=attributes.get("dockerfilekey", "") or "dockerfile",
         has_own_dockerfile="dockerfilekey" in attributes,
-        remote=attributes.get("context", ""),
+        context_url=attributes.get("context", ""),
         keeps_git_dir=is_true(attributes.get(BUILD_ARG_PREFIX + KEEP_GIT_ARGUMENT, "")),
         sessions=strip_prefix(attributes, _SESSION_PREFIX),
         shared_keys=strip_prefix(attributes, _SHARED_KEY_PREFIX),
-        named=strip_prefix(attributes, _CONTEXT_PREFIX),
-        question=attributes.get("requestid", ""),
+        named_contexts=strip_prefix(attributes, _CONTEXT_PREFIX),
+        subrequest=attributes.get("requestid", ""),
         imports=_parse_imports(attributes),
-        attested=parse_attestation_options(strip_prefix(attributes, ATTEST_PREFIX)),
+        attestations=parse_attestation_options(strip_prefix(attributes, ATTEST_PREFIX)),
         attributes=attributes,
-        unknown=tuple(name for name in attributes if not _is_known(name)),
+        unknown_attributes=tuple(name for name in attributes if not _is_known(name)),
     )
 
 
 def _check_supported(attributes: Mapping[str, str]) -> None:
     """Raise Unsupported for an unknown subrequest or an unsupported attribute with a value.
 
-    Raises BadAttribute for an invalid `image-resolve-mode`.
+    Raises InvalidFrontendAttribute for an invalid `image-resolve-mode`.
     """
     request = attributes.get("requestid", "")
     if request and request not in SUBREQUESTS:
@@ -178,7 +178,7 @@ def _check_supported(attributes: Mapping[str, str]) -> None:
             raise Unsupported(f"the frontend attribute {name} is not supported by this engine")
     mode = attributes.get("image-resolve-mode", "")
     if mode not in _RESOLVE_MODES:
-        raise BadAttribute("image-resolve-mode", mode)
+        raise InvalidFrontendAttribute("image-resolve-mode", mode)
 
 
 def _is_known(name: str) -> bool:
@@ -189,7 +189,7 @@ def _is_known(name: str) -> bool:
 def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
     """Return the cache sources in `cache-imports`, or else the registry names in `cache-from`.
 
-    Raises BadAttribute.
+    Raises InvalidFrontendAttribute.
     """
     names = filter(None, attributes.get("cache-from", "").split(","))
     imports = [CacheOption(REGISTRY, {"ref": name}) for name in names]
@@ -197,7 +197,7 @@ def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
     try:
         entries = msgspec.json.decode(text, type=list[_CacheEntry] | None) if text else None
     except msgspec.MsgspecError as error:
-        raise BadAttribute("cache-imports", text) from error
+        raise InvalidFrontendAttribute("cache-imports", text) from error
     if entries:  # the newer form of the same list
         imports = [CacheOption(option.type, option.attrs or {}) for option in entries]
     return tuple(imports)
@@ -213,10 +213,10 @@ def strip_prefix(attributes: Mapping[str, str], prefix: str) -> dict[str, str]:
 
 
 def parse_host_settings(attributes: Mapping[str, str]) -> HostSettings:
-    """Return the network and the limits of RUN steps. Raises BadAttribute."""
+    """Return the network and the limits of RUN steps. Raises InvalidFrontendAttribute."""
     network = attributes.get(NETWORK_MODE, "")
     if network not in _NETWORKS:
-        raise BadAttribute(NETWORK_MODE, network)
+        raise InvalidFrontendAttribute(NETWORK_MODE, network)
     return HostSettings(
         NetworkMode=_NETWORKS[network],
         ExtraHosts=_parse_extra_hosts(attributes.get("add-hosts", "")) or None,
@@ -234,12 +234,12 @@ def parse_host_settings(attributes: Mapping[str, str]) -> HostSettings:
 
 
 def _parse_extra_hosts(text: str) -> list[str]:
-    """Convert `name=address,...` to Docker's `name:address`. Raises BadAttribute."""
+    """Convert `name=address,...` to Docker's `name:address`. Raises InvalidFrontendAttribute."""
     hosts = []
     for entry in filter(None, text.split(",")):
         name, equals, address = entry.partition("=")
         if not equals:
-            raise BadAttribute("add-hosts", entry)
+            raise InvalidFrontendAttribute("add-hosts", entry)
         hosts.append(f"{name}:{address}")
     return hosts
 
@@ -247,7 +247,7 @@ def _parse_extra_hosts(text: str) -> list[str]:
 def _parse_ulimits(text: str) -> list[Ulimit]:
     """Parse `name=soft[:hard],...`; the hard limit defaults to the soft one.
 
-    Raises BadAttribute.
+    Raises InvalidFrontendAttribute.
     """
     ulimits = []
     for entry in filter(None, text.split(",")):
@@ -259,8 +259,8 @@ def _parse_ulimits(text: str) -> list[Ulimit]:
 
 
 def _parse_number(name: str, text: str) -> int:
-    """Parse an integer, or "" as 0. Raises BadAttribute for the attribute `name`."""
+    """Parse an integer, or "" as 0. Raises InvalidFrontendAttribute for the attribute `name`."""
     try:
         return int(text or "0")
     except ValueError:
-        raise BadAttribute(name, text) from None
+        raise InvalidFrontendAttribute(name, text) from None

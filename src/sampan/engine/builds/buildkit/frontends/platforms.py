@@ -39,9 +39,11 @@ def split_by_platform(
     for number, platform in enumerate(platforms):
         directory = scratch / f"platform-{number}"
         directory.mkdir()
-        contexts = _select_named_contexts(spec.named, platform)
+        contexts = _select_named_contexts(spec.named_contexts, platform)
         yield (
-            replace(spec, platform=platform, named=contexts, name=f"{spec.name} {platform}"),
+            replace(
+                spec, platform=platform, named_contexts=contexts, name=f"{spec.name} {platform}"
+            ),
             directory,
         )
 

@@ -12,7 +12,7 @@ from sampan.builder.executor import ContainerProcess, ExecStep, InteractiveConta
 from sampan.builder.llb.programs import is_insecure
 from sampan.builder.lower.stage import DEFAULT_PATH
 from sampan.builder.secrets import ClientSecrets
-from sampan.builder.step_mounts import SecretMissing
+from sampan.builder.step_mounts import BuildSecretNotFound
 from sampan.errors import InvalidArgument
 from sampan.wire.buildkit.processes import InitMessage
 from sampan.wire.buildkit.protobuf import unpack_integers
@@ -26,17 +26,17 @@ class ClientContainer(Struct, frozen=True):
 
     container: InteractiveContainer
     step: ExecStep
-    roots: Sequence[Path | None]
-    lent: ClientSecrets
+    mount_paths: Sequence[Path | None]
+    client_secrets: ClientSecrets
     entitlements: frozenset[str]
 
     def get_mount_path(self, index: int) -> Path:
         """Return the host path of a mount. Raises InvalidArgument for a bad index or a tmpfs."""
-        if not 0 <= index < len(self.roots):
+        if not 0 <= index < len(self.mount_paths):
             raise InvalidArgument(
-                f"mount index {index} is out of bounds ({len(self.roots)} available)"
+                f"mount index {index} is out of bounds ({len(self.mount_paths)} available)"
             )
-        root_path = self.roots[index]
+        root_path = self.mount_paths[index]
         if root_path is None:
             raise InvalidArgument(f"mountable {index} not found")
         return root_path
@@ -45,7 +45,8 @@ class ClientContainer(Struct, frozen=True):
         """Start a process in the container, with the requested secrets in its environment.
 
         PATH, and TERM with a terminal, get defaults; a missing optional secret is empty. Raises
-        InvalidArgument if there is no command, NotEntitled, SecretMissing or LaunchFailed.
+        InvalidArgument if there is no command, EntitlementNotGranted, BuildSecretNotFound or
+        LaunchFailed.
         """
         meta = request.Meta
         if meta is None or not meta.args:
@@ -54,9 +55,9 @@ class ClientContainer(Struct, frozen=True):
         check_step(self.entitlements, host_network=False, insecure=insecure)
         env = dict(variable.partition("=")[::2] for variable in meta.env)
         for secret in request.secretenv:
-            value = await self.lent.secrets.get(secret.ID)
+            value = await self.client_secrets.secrets.get(secret.ID)
             if value is None and not secret.optional:
-                raise SecretMissing(secret.ID)
+                raise BuildSecretNotFound(secret.ID)
             env[secret.name] = (value or b"").decode("utf-8", "surrogateescape")
         defaults = {"PATH": DEFAULT_PATH, **({"TERM": "xterm"} if request.Tty else {})}
         step = replace(
@@ -65,7 +66,7 @@ class ClientContainer(Struct, frozen=True):
             env={**defaults, **self.step.env, **env},
             cwd=meta.cwd or "/",
             user=meta.user,
-            own=replace(self.step.own or StepOverrides(), privileged=insecure),
+            overrides=replace(self.step.overrides or StepOverrides(), privileged=insecure),
             terminal=request.Tty,
         )
         return await self.container.start(step, stdin=0 in unpack_integers(request.Fds))

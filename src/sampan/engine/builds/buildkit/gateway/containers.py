@@ -30,7 +30,7 @@ from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.errors import AlreadyExists, Conflict, NotFound
 from sampan.lib.ids import random_id
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 from sampan.wire.buildkit.processes import NewContainerRequest
 
 _MAX_CONTAINERS = 64  # containers per build
@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 FindResult = Callable[[str], Awaitable[VertexResult]]  # looks up a result by its reference id
 
 
-class NoBuildContainer(NotFound):
+class BuildContainerNotFound(NotFound):
     def __init__(self, identifier: str) -> None:
         super().__init__(f'container "{identifier}" previously released or not created')
 
@@ -51,7 +51,7 @@ def _log_failure(task: "asyncio.Future[None]") -> None:
         log.debug("a client's container ended: %s", error)
 
 
-class ClientContainers(Collaborator, kw_only=True):
+class ClientContainers(BaseComponent, kw_only=True):
     jobs: BuildJobs
 
     def retain_failed_steps(self, build: RunningBuild) -> None:
@@ -68,8 +68,8 @@ class ClientContainers(Collaborator, kw_only=True):
     ) -> None:
         """Create a container with the requested mounts, without starting a process.
 
-        Raises AlreadyExists, Conflict at the container limit, NotEntitled, errors for missing mount
-        sources, and CallFailed if the build has ended.
+        Raises AlreadyExists, Conflict at the container limit, EntitlementNotGranted, errors for
+        missing mount sources, and CallFailed if the build has ended.
         """
         identifier = request.ContainerID
         containers = build.containers
@@ -92,17 +92,17 @@ class ClientContainers(Collaborator, kw_only=True):
                 slot.task.cancel()
 
     def get(self, build: RunningBuild, identifier: str) -> ClientContainer:
-        """Return the build's container with that id. Raises NoBuildContainer."""
+        """Return the build's container with that id. Raises BuildContainerNotFound."""
         slot = build.containers.get(identifier)
         if slot is None or not slot.created.done():
-            raise NoBuildContainer(identifier)
+            raise BuildContainerNotFound(identifier)
         return slot.created.result()
 
     async def release(self, build: RunningBuild, identifier: str) -> None:
-        """Kill a container's processes and wait for its removal. Raises NoBuildContainer."""
+        """Kill a container's processes and wait for its removal. Raises BuildContainerNotFound."""
         slot = build.containers.pop(identifier, None)
         if slot is None or slot.task is None:
-            raise NoBuildContainer(identifier)
+            raise BuildContainerNotFound(identifier)
         slot.released.set()
         await asyncio.wait([slot.task])
 
@@ -128,7 +128,7 @@ class ClientContainers(Collaborator, kw_only=True):
     ) -> None:
         """Create the container, publish it in `slot`, and remove it once it is released.
 
-        Raises NotEntitled if the request needs the host network without that entitlement.
+        Raises EntitlementNotGranted if the request needs the host network without that entitlement.
         """
         network = get_network_name(request.Network)
         check_step(tools.entitlements, host_network=network == "host", insecure=False)
@@ -159,7 +159,7 @@ class ClientContainers(Collaborator, kw_only=True):
                 mounts=tuple(prepared.mounts),
                 network=network,
                 hostname=request.hostname or DEFAULT_HOSTNAME,
-                own=StepOverrides(extra_hosts=hosts, readonly_root=root.readonly),
+                overrides=StepOverrides(extra_hosts=hosts, readonly_root=root.readonly),
             )
             sources = {mount.target: mount.source for mount in prepared.mounts}
             roots: list[Path | None] = [

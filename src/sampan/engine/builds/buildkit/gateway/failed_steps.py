@@ -71,8 +71,8 @@ class FailedStepSnapshots:
                 mounts.append(_encode_mount(planned.mount, in_files=index in step.files))
                 before.append(self._register(self._get_source(step, index)))
                 after.append(before[-1])
-                if index in step.written:
-                    after[-1] = self._register(_ActiveSnapshot(*step.written[index]))
+                if index in step.writable_mounts:
+                    after[-1] = self._register(_ActiveSnapshot(*step.writable_mounts[index]))
         solve = {
             "inputIDs": [self._register(root), *before],
             "mountIDs": [self._register(_ActiveSnapshot(root, step.root)), *after],
@@ -139,7 +139,7 @@ def _encode_program(program: Program) -> dict[str, object]:
             "user": program.user,
         },
         "network": _NETWORK_MODES.get(program.network, 0),
-        "security": int(program.own is not None and program.own.privileged),
+        "security": int(program.overrides is not None and program.overrides.privileged),
     }
 
 

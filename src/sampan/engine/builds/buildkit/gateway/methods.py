@@ -304,7 +304,7 @@ class _BuildCalls(Struct, frozen=True):
     def _get_mount_path(self, request: StatFileRequest | ReadFileRequest | ReadDirRequest) -> Path:
         """Return the host path of the container's mount that the request names.
 
-        Raises NoBuildContainer, and InvalidArgument for a bad index or a tmpfs.
+        Raises BuildContainerNotFound, and InvalidArgument for a bad index or a tmpfs.
         """
         return self.containers.get(self.build, request.Ref).get_mount_path(request.MountIndex)
 

@@ -74,15 +74,15 @@ def join_results(
         for name, value in select_client_metadata(result).items()
     }
     if "" in states:
-        metadata = {**first.answers, **metadata}
-        return replace(first, state=states[""], answers=metadata, is_llb=False)
+        metadata = {**first.response, **metadata}
+        return replace(first, state=states[""], response=metadata, is_llb=False)
     platforms = _parse_platforms(result)
     order = list(platforms)  # use the frontend's order; references are unordered
     keys = sorted(states, key=lambda key: (order.index(key) if key in order else len(order), key))
     by_platform = {platforms.get(key) or parse_platform(key): states[key] for key in keys}
     steps = tuple(step for platform_result in results.values() for step in platform_result.steps)
     return FrontendResult(
-        next(iter(states.values())), platforms=by_platform, answers=metadata, steps=steps
+        next(iter(states.values())), platforms=by_platform, response=metadata, steps=steps
     )
 
 

@@ -23,7 +23,7 @@ from sampan.builder.named_contexts import is_same_name
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.session.filesync import PathSelection, fetch
 from sampan.errors import InvalidArgument
-from sampan.lib.structs import Collaborator
+from sampan.lib.structs import BaseComponent
 
 IGNORE_FILE = ".dockerignore"
 
@@ -54,7 +54,12 @@ class ClientFiles(Struct, frozen=True):
         await job.sessions.get(session)
         if not (shared_key := job.sessions.get_shared_key(session)):
             return None
-        owner = (job.call.space, self.shared_keys.get(directory, ""), shared_key, directory)
+        owner = (
+            job.call.cache_namespace,
+            self.shared_keys.get(directory, ""),
+            shared_key,
+            directory,
+        )
         copy = await job.builds.context_copies.open(owner, directory)
         job.stack.callback(copy.close)
         return copy
@@ -122,7 +127,7 @@ class ClientFiles(Struct, frozen=True):
         return job.stack.enter_context(tree)
 
 
-class FetchedContext(Collaborator):
+class FetchedContext(BaseComponent):
     """A client's directory, fetched when a step first needs it (ops.source.BuildContext).
 
     `paths` are those that the Dockerfile names, or None for all. `ignore` is None until the
@@ -132,7 +137,7 @@ class FetchedContext(Collaborator):
     files: ClientFiles
     directory: str
     ignore: str | None = None
-    only: Sequence[str] | None = None
+    paths: Sequence[str] | None = None
     _trees: dict[bool, ContextTree] = field(default_factory=dict)
 
     async def tree(self, *, include_all: bool) -> FileTree:
@@ -141,15 +146,15 @@ class FetchedContext(Collaborator):
         Each of the two is fetched only once. If no path is needed, returns an empty tree without a
         transfer.
         """
-        include_all = include_all or self.only is None
-        if not include_all and not self.only:
+        include_all = include_all or self.paths is None
+        if not include_all and not self.paths:
             return FlatTree()  # an empty path list would request everything
         if include_all not in self._trees:
             if self.ignore is None:
                 self.ignore = await self.files.fetch_ignore_file(self.directory)
             rules = IgnoreRules(self.ignore)
             selection = PathSelection(
-                () if include_all else self.only or (), list_ignore_patterns(self.ignore)
+                () if include_all else self.paths or (), list_ignore_patterns(self.ignore)
             )
             title = "[internal] load build context"
             tree = await self.files.fetch_directory(title, self.directory, selection)

@@ -30,9 +30,9 @@ from sampan.wire.buildkit.session import (
 class PathSelection(Struct, frozen=True):
     """The part of a directory to fetch: its `paths`, and exclude and include patterns."""
 
-    only: Sequence[str] = ()
-    without: Sequence[str] = ()
-    within: Sequence[str] = ()
+    paths: Sequence[str] = ()
+    excludes: Sequence[str] = ()
+    includes: Sequence[str] = ()
 
 
 async def fetch(
@@ -49,9 +49,9 @@ async def fetch(
     If nothing has changed, the result may be the tree that `copy` has cached for this selection.
     Raises Unsupported, CallFailed, SenderFailed.
     """
-    follow_paths = paths.only
-    exclude_patterns = paths.without
-    include_patterns = paths.within
+    follow_paths = paths.paths
+    exclude_patterns = paths.excludes
+    include_patterns = paths.includes
     if not caller.supports(FILES_IN):
         raise Unsupported("the client's session doesn't offer its files")
     headers = [

@@ -37,9 +37,9 @@ ResolveMetadata = Callable[[], Awaitable[SourceMeta]]
 
 
 class PolicyRequestUnsupported(Unsupported):
-    def __init__(self, source: str, what: str) -> None:
+    def __init__(self, source: str, requested: str) -> None:
         super().__init__(
-            f"the policy asks for {what} of {source}, which this engine can't provide",
+            f"the policy asks for {requested} of {source}, which this engine can't provide",
             hint="--policy disabled=true builds without policies",
         )
 

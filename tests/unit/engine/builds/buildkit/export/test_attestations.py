@@ -17,7 +17,9 @@ HEX = "a" * 64
 
 
 def provenance(**facts):
-    build_facts = AttestationInputs(filename="Dockerfile", text="", begun_ns=1, **facts)
+    build_facts = AttestationInputs(
+        filename="Dockerfile", dockerfile_text="", started_ns=1, **facts
+    )
     return make_provenance(build_facts, reference="r", digests={})[1]["buildDefinition"]
 
 
@@ -35,7 +37,9 @@ def test_each_platform_has_bases_of_its_own():
     amd = parse_platform("linux/amd64")
     arm = parse_platform("linux/arm64")
     own = {amd: {"base": "for amd64"}, arm: {"base": "for arm64"}}
-    facts = AttestationInputs(filename="", text="", begun_ns=1, bases=own[arm], own_bases=own)
+    facts = AttestationInputs(
+        filename="", dockerfile_text="", started_ns=1, bases=own[arm], bases_by_platform=own
+    )
     assert facts.for_platform(amd).bases == {"base": "for amd64"}
     assert facts.for_platform(parse_platform("linux/386")).bases == {"base": "for arm64"}
 
@@ -48,7 +52,9 @@ def test_a_password_in_the_context_url_is_not_exposed():
 def test_an_older_provenance_version_has_the_same_data_in_its_own_format():
     text = "mode=max,version=v0.2,filename=own.json,builder-id=https://b,reproducible=true"
     attested = parse_attestation_options({"provenance": text})
-    facts = AttestationInputs(attested=attested, bases={}, filename="D", text="FROM x", begun_ns=1)
+    facts = AttestationInputs(
+        options=attested, bases={}, filename="D", dockerfile_text="FROM x", started_ns=1
+    )
     kind, told = make_provenance(facts, reference="r", digests={})
     assert (kind, attested.filename) == ("https://slsa.dev/provenance/v0.2", "own.json")
     assert (told["builder"], told["materials"]) == ({"id": "https://b"}, [])

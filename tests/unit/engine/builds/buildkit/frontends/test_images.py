@@ -26,7 +26,7 @@ from sampan.wire.buildkit.protobuf import decode, encode
 
 async def _run(frontend, *, code=0):
     """`frontend` plays the program: it gets the streams of its standard input and output."""
-    bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
+    bridge = Bridge(jobs=None, posted_uploads=None, worker=None, make_methods=None)
     build = await bridge.begin(SolveRequest(Ref="frontend-1"))
     methods = make_methods(bridge, WorkerDescription(lambda: ""), "frontend-1")
     talking = FrontendConnection("my/frontend", methods, build.returned)

@@ -27,7 +27,7 @@ def test_prefixed_attributes():
     )
     assert parsed.spec.build_args == {"A": "1"}
     assert parsed.spec.labels == {"l": ""}
-    assert parsed.named == {"base": "local:x"}
+    assert parsed.named_contexts == {"base": "local:x"}
     assert parsed.sessions == {"x": "s"}
 
 
@@ -79,13 +79,13 @@ def test_other_frontends():
 
 
 def test_only_explicitly_requested_attestations_are_generated():
-    assert not options(**{"attest:provenance": "mode=min,inline-only=true"}).attested
-    assert not options(**{"attest:sbom": "disabled=true"}).attested
+    assert not options(**{"attest:provenance": "mode=min,inline-only=true"}).attestations
+    assert not options(**{"attest:sbom": "disabled=true"}).attestations
     parsed = options(
         **{"attest:provenance": "type=provenance,mode=max", "attest:sbom": ""}
-    ).attested
+    ).attestations
     assert (parsed.provenance, parsed.sbom) == ("max", True)
     parsed = options(
         **{"attest:sbom": "type=sbom,generator=x,A=b", "attest:provenance": "mode=min"}
-    ).attested
+    ).attestations
     assert (parsed.generator, parsed.parameters, parsed.provenance) == ("x", {"A": "b"}, "min")

@@ -48,11 +48,11 @@ def test_a_name_may_mean_something_else_for_one_platform(tmp_path):
         build_args={},
         labels={},
         host=HostSettings(),
-        named={"base": ContextImage("x"), "base::linux/arm64": ContextImage("y")},
+        named_contexts={"base": ContextImage("x"), "base::linux/arm64": ContextImage("y")},
     )
     parts = [part for part, _ in split_by_platform(spec, (AMD, ARM), tmp_path)]
     assert [part.platform for part in parts] == [AMD, ARM]
-    assert [part.named for part in parts] == [
+    assert [part.named_contexts for part in parts] == [
         {"base": ContextImage("x")},
         {"base": ContextImage("y")},
     ]

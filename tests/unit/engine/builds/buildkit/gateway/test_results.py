@@ -36,7 +36,7 @@ def test_a_single_result_gets_its_config_and_subrequest_results():
     result = Result(metadata={IMAGE_CONFIG_KEY: b"{}", "frontend.note": b"hello"})
     joined = join_results({"": FrontendResult(state, is_llb=True)}, result, configure)
     assert joined.state == (state, b"{}")
-    assert joined.answers == {"frontend.note": "hello"}
+    assert joined.response == {"frontend.note": "hello"}
     assert not joined.is_llb
 
 
