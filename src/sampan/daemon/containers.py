@@ -317,9 +317,9 @@ class ContainerWiring:
             tasks=mechanisms.tasks,
             task_files=TaskSpecBuilder(paths=core.paths, runtimes=mechanisms.runtimes),
         )
-        keeper = ContainerTrashAdapter(**shared, trash=core.trash, volumes=mechanisms.volumes)
+        trash = ContainerTrashAdapter(**shared, trash=core.trash, volumes=mechanisms.volumes)
         deleter = ContainerDeleter(
-            **shared, hub=self._attach_hub, rootfs=rootfs, volumes=mechanisms.volumes, trash=keeper
+            **shared, hub=self._attach_hub, rootfs=rootfs, volumes=mechanisms.volumes, trash=trash
         )
         logs = ContainerLogs(**shared, journal=JournalReader())
         exits = ExitHandler(

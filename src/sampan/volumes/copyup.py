@@ -67,7 +67,8 @@ def _make_tar_entry(
     kind = find_kind(file_stat)
     if kind is None:
         return None
-    link = os.readlink(path) if kind is TarKind.SYMLINK else ""  # noqa: PTH115 - hot, and no Path
+    # This runs for every file, so avoid the cost of a Path.
+    link = os.readlink(path) if kind is TarKind.SYMLINK else ""  # noqa: PTH115
     if file_stat.st_nlink > 1 and kind is not TarKind.DIRECTORY:
         first = links.setdefault((file_stat.st_dev, file_stat.st_ino), name)
         if first != name:

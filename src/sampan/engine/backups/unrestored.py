@@ -10,7 +10,10 @@ from sampan.engine.containers.claims.claims import DataClaims, UnrestoredData
 
 
 async def block_unrestored(claims: DataClaims, records: Sequence[RestoreRecord]) -> None:
-    """Refuse starts on the pending data of these restores, and allow them on all other data."""
+    """Refuse starts on the pending data of these restores, and allow them on all other data.
+
+    Data whose location cannot be resolved is not blocked.
+    """
     located = {data.location.name: data.location for data in claims.unrestored}
     unrestored = []
     for record in reversed(records):  # a refusal names the latest restore

@@ -81,5 +81,5 @@ def make_service_key(labels: Mapping[str, str], name: str) -> str:
 
 
 def make_compose_service_key(project: str, service: str) -> str:
-    """Return the key of a Compose project's service."""
+    """Return the key of a Compose project's service: `PROJECT/SERVICE`."""
     return f"{project}/{service}"

@@ -5,6 +5,7 @@
       leave       masquerades as this node's ingress address, so that tasks on other nodes reply
                   through this node. Ports that preserve client addresses are exempt (see
                   return_routes), except for local clients, whose addresses are valid only here.
+      unserved    resets new TCP connections to a port that has no backend
       fit         clamps the TCP MSS to the ingress network's MTU for those ports, because their
                   containers' default route uses another interface
 
@@ -28,7 +29,7 @@ add chain ip {table} unserved {{ type filter hook input priority 0; policy accep
 flush chain ip {table} ports
 flush chain ip {table} leave
 flush chain ip {table} unserved
-{kept}add rule ip {table} leave oifname "{interface}" masquerade
+{source_rules}add rule ip {table} leave oifname "{interface}" masquerade
 add rule ip {table} unserved iifname != "lo" meta l4proto tcp ct state new reject with tcp reset
 """
 
@@ -54,7 +55,9 @@ def render_mesh_table(
     A port without backends gets no rule, so its TCP connections are reset.
     """
     source_rules = _render_source_preserving_rules(interface, ports, ingress or IngressInfo())
-    lines = [_MESH_TEMPLATE.format(table=MESH_TABLE, interface=interface, kept=source_rules)]
+    lines = [
+        _MESH_TEMPLATE.format(table=MESH_TABLE, interface=interface, source_rules=source_rules)
+    ]
     lines += (
         f"add rule ip {MESH_TABLE} ports {port.proto} dport {port.published}"
         f" dnat to {_render_round_robin(port.backends, start)} : {port.target}\n"

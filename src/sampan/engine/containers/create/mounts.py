@@ -263,7 +263,8 @@ def _plan_bind(mount: Mount) -> MountPlan:
 def _check_recursive_read_only(mount: Mount, options: MountBindOptions) -> None:
     """Raise InvalidMount if a submount could remain writable with `bind-recursive=readonly`.
 
-    The mount must be read-only, recursive and private, and the kernel at least 5.12.
+    Call this only for a mount with that option. The mount must be read-only, recursive and private,
+    and the kernel at least 5.12.
     """
     if options.ReadOnlyNonRecursive or options.NonRecursive:
         raise InvalidMount("bind", "ReadOnlyForceRecursive conflicts with the other modes")
