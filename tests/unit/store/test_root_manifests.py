@@ -128,7 +128,7 @@ def test_an_index_is_kept_by_whatever_name_it_gets(store, add, publish, collect)
     own = add(HOST)
     top = publish(own, add(OTHER))
     named_image = store.images.resolve_named("app:1")
-    store.images.tag(parse_reference("copy"), named_image.image.id, root_digest=named_image.root)
+    store.images.tag(parse_reference("copy"), named_image.image.id, root_digest=named_image.root_digest)
     store.images.untag(APP)
     collect()
     assert store.images.resolve_named("copy").root_digest == top.digest
@@ -171,7 +171,7 @@ def test_a_whole_index_round_trips_through_an_archive(archive, elsewhere):
     (loaded,) = load(data)
     assert loaded.references == (APP,)
     named_image = images.resolve_named("app:1")
-    assert named_image.root == digest
+    assert named_image.root_digest == digest
     assert named_image.image.spec.architecture == HOST.architecture
     assert images.resolve("app:1", OTHER).spec.architecture == "s390x"
     assert len(find_statements(images.root_manifests, named_image)) == 1
@@ -184,6 +184,6 @@ def test_one_platform_can_be_loaded(archive, elsewhere):
         load(data, parse_platform("linux/riscv64"))
     load(data, OTHER)
     named_image = images.resolve_named("app:1")
-    assert (named_image.root, named_image.image.spec.architecture) == (digest, "s390x")
+    assert (named_image.root_digest, named_image.image.spec.architecture) == (digest, "s390x")
     load(data)
     assert images.resolve("app:1").spec.architecture == HOST.architecture

@@ -118,7 +118,7 @@ async def test_data_abandoned_by_a_forced_move_is_set_aside(places):
     await places.send("n1", "n2")
     await change(places.store, node("n1"), status=NodeStatus(state=NodeState.DOWN))
     place = await places.take("n2", "t4", mark="m")
-    assert (place.copy_id, place.source, places.record.given_up) == ("m", "", ("n1",))
+    assert (place.mark, place.source, places.record.given_up) == ("m", "", ("n1",))
     assert await places.collect_outdated("n1", [DATA]) == {DATA: "set aside"}
 
 

@@ -24,7 +24,7 @@ def plan(files, content, **more):
 def test_settings_are_migrated_without_docker_specific_paths(files):
     content = {"data-root": "/big", "hosts": ["fd://"], "log-opts": {"max-size": "9m"}}
     settings = plan(files, content, bip="172.17.0.1/16")
-    assert "without data-root, hosts" in settings.description
+    assert "without data-root, hosts" in settings.summary
     assert not files[1].exists()
     write_settings(settings, files[1])
     written = json.loads(files[1].read_text())

@@ -107,15 +107,15 @@ def test_local_accounts_keep_their_passwords(hub):
 def test_a_user_removed_from_ldap_loses_tokens_and_sessions_until_added_again(hub, slapd):
     tool = Tool(hub, "brief", COMPANY)
     token = tool.make_token("repo:read", "ci").json["token"]
-    hub.services.logins.directory.synchronize()
+    hub.services.authenticator.directory.synchronize()
     assert hub.knock("brief", token).status == 200
     slapd.remove("brief")
-    hub.services.logins.directory.synchronize()
+    hub.services.authenticator.directory.synchronize()
     assert hub.knock("brief", token).status == 401
     assert tool.get("/v2/user").status == 401
     assert Tool(hub, "local", PASSWORD).header
     slapd.add("brief")  # a new entry: another person as far as anybody knows
-    hub.services.logins.directory.synchronize()
+    hub.services.authenticator.directory.synchronize()
     assert hub.knock("brief", token).status == 401
     assert hub.knock("brief", COMPANY).status == 401
     Visitor(hub, "root-admin").send("/admin/users/brief/unlink")
@@ -172,7 +172,7 @@ def test_groups_are_synced_without_a_sign_in(hub, slapd):
     assert 'href="/u/bill"' in admin.open("/u/yard/teams/crew")
     slapd.remove_group("sailors")
     slapd.set_group("sailors", "jane.doe")
-    hub.services.logins.directory.synchronize()
+    hub.services.authenticator.directory.synchronize()
     assert 'href="/u/bill"' not in admin.open("/u/yard/members")
 
 

@@ -82,7 +82,7 @@ def test_files_symlinks_and_modes_arrive(tmp_path):
         ],
         {"d/f": [b"ab", b"cd"], "empty": []},
     )
-    tree, sizes = fetched(client, tmp_path, without=["x"], only=["d", "é"])
+    tree, sizes = fetched(client, tmp_path, excludes=["x"], paths=["d", "é"])
     with tree:
         assert tree.find("d/f").mode == 0o4755
         assert tree.find("d/f").mtime_ns == 5
