@@ -128,7 +128,9 @@ def test_an_index_is_kept_by_whatever_name_it_gets(store, add, publish, collect)
     own = add(HOST)
     top = publish(own, add(OTHER))
     named_image = store.images.resolve_named("app:1")
-    store.images.tag(parse_reference("copy"), named_image.image.id, root_digest=named_image.root_digest)
+    store.images.tag(
+        parse_reference("copy"), named_image.image.id, root_digest=named_image.root_digest
+    )
     store.images.untag(APP)
     collect()
     assert store.images.resolve_named("copy").root_digest == top.digest

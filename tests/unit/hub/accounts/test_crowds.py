@@ -35,7 +35,9 @@ def test_concurrent_password_guesses_are_counted_like_sequential_ones(harbour, m
 
 def test_concurrent_valid_logins_all_succeed(harbour):
     def enter(_):
-        return harbour.services.authenticator.authenticate(LoginAttempt("bob", PASSWORD, "192.0.2.2")).name
+        return harbour.services.authenticator.authenticate(
+            LoginAttempt("bob", PASSWORD, "192.0.2.2")
+        ).name
 
     with ThreadPoolExecutor(12) as pool:
         assert set(pool.map(enter, range(12))) == {"bob"}

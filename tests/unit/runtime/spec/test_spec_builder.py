@@ -9,7 +9,11 @@ from sampan.wire.containers import HostSettings, Ulimit
 
 def spec(host=None, **changes):
     fields = {"args": ("true",), "env": ("A=b",), "rootfs": "/rootfs", "hostname": "box"}
-    fields |= {"host": host or HostSettings(), "host_limits": HostLimits(), "cgroup_path": "/sampan/x"}
+    fields |= {
+        "host": host or HostSettings(),
+        "host_limits": HostLimits(),
+        "cgroup_path": "/sampan/x",
+    }
     return build_spec(SpecInput(**fields | changes))
 
 
