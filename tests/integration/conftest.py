@@ -1,4 +1,4 @@
-"""One private daemon for the whole session; at its end nothing of it may be left.
+"""Private daemons for the tests. When a daemon is destroyed, nothing of it may be left.
 
 Tests that need their own, to kill it or to fill its disk, take `own_engine` or make an `Engine`.
 """
@@ -15,15 +15,19 @@ def pytest_collection_modifyitems(items):
         item.add_marker(pytest.mark.timeout(limit_s * PATIENCE), append=False)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def engine():
+    """A daemon that the tests of one file share.
+
+    Files do not share a daemon, because the order in which a process runs them varies.
+    """
     with running_engine() as running:
         yield running
 
 
 @pytest.fixture(scope="module")
 def file_engine():
-    """One for the tests of a file, which may kill it but leave it running."""
+    """A separate daemon for the tests of a file that kill and restart it, or need it pristine."""
     with running_engine() as running:
         yield running
 
