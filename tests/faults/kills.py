@@ -42,7 +42,8 @@ END = "echo x >> /shared/$NAME; echo begin; usleep $PAUSE; echo end; exit $CODE"
 CUT = 255  # the docker CLI's own, without a word, when the daemon dies during an exec
 DIED = re.compile(
     r"cannot connect|during connect|EOF|connection reset|broken pipe|use of closed|not recover"
-    r"|closed network connection|connection refused",
+    r"|closed network connection|connection refused"
+    r"|failed to connect to the docker API",  # the next daemon has removed the old socket
     re.IGNORECASE,
 )
 PATIENTS = ("patient0", "patient1")
