@@ -33,7 +33,7 @@ class UpdateState(Protocol):
 
 
 class DefinitionService(BaseComponent, kw_only=True):
-    """Exports and imports definitions. `logins` is the path of the engine's config.json."""
+    """Exports and imports definitions. `docker_config_path` is the engine's config.json."""
 
     containers: ContainerDefinitions
     volumes: Volumes

@@ -34,7 +34,7 @@ SocketHandler = Callable[[socket.socket, SocketAccess], Awaitable[None]]
 
 
 class SocketListeners:
-    """The open restricted sockets, by file name. `full` has the unrestricted sockets."""
+    """The open restricted sockets, by file name. `full_sockets` are the unrestricted ones."""
 
     def __init__(
         self, *, exec_root: Path, full: tuple[Path, ...], background: BackgroundTasks
