@@ -106,6 +106,11 @@ def shop(file_engine, tmp_path):
 
 @pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
 def test_up_loses_no_request_and_undoes_a_bad_release(shop, compose):
+    def find_start_of_web():
+        start = ("started", shop.engine.inspect("shop-web-1")["Id"])
+        facts = shop.engine.call("GET", "/sampan/history?name=shop/web")["Facts"]
+        return next((fact for fact in facts if (fact["Kind"], fact["ContainerId"]) == start), None)
+
     shop.define({"worker": {"command": "sleep 300", "labels": ROLLING}})
     shop.run(compose, "1", "up", "-d")
     with shop.losing_no_request():
@@ -113,6 +118,8 @@ def test_up_loses_no_request_and_undoes_a_bad_release(shop, compose):
         assert shop.ask() == "2"
         changes = shop.engine.call("GET", "/sampan/projects/shop/history")
         assert [len(change["Replaced"]) for change in changes] == [2]
+        assert eventually(find_start_of_web)["Detail"].endswith("(docker-compose)")
+        assert "(docker-compose)" in shop.run(SAMPAN, "", "history")
 
         said = shop.run(compose, "bad", "up", "-d", "web", status=1)
         assert "was undone" in said

@@ -32,6 +32,7 @@ from functools import partial
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from sampan.engine.causes import Cause, caused_by_client, get_current_cause
 from sampan.engine.containers.create.create import CreatedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.io import injected
@@ -69,12 +70,13 @@ _PENDING = frozenset({ComposeStep.RENAMED, ComposeStep.LISTED})
 
 
 class WaitingUpdate(Struct, kw_only=True):
-    """An update from Compose's `create` to its switch. `agent` is that client's user agent."""
+    """An update from Compose's `create` to its switch. `user_agent` identifies that client."""
 
     old: Container
     user_agent: str
     request: CreateRequest
     options: ReplaceOptions
+    cause: Cause = field(default_factory=get_current_cause)  # the client that created the successor
     last_call_s: float = field(default_factory=time.monotonic)
     open_calls: int = 0
     step: ComposeStep = ComposeStep.CREATED
@@ -202,7 +204,8 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         """Run the replacement; store a failure before the switch in `update.failure`."""
         options = replace(update.options, listener=partial(self._handle_stage, update))
         try:
-            await self.replacer.replace(update.old.id, update.request, options)
+            with caused_by_client(lambda: update.cause):  # the update outlasts the client's request
+                await self.replacer.replace(update.old.id, update.request, options)
         except Exception as error:  # noqa: BLE001 - `create` or `start` raises it
             if not update.finished.is_set():
                 update.failure = error

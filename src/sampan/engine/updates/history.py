@@ -19,6 +19,7 @@ import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.causes import get_current_cause
 from sampan.engine.containers.kinds import PROJECT_LABEL
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, Container
@@ -313,6 +314,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         """
         if is_deploy(command) and not joining:
             await self.close_interrupted(project)
+        owner = await self.workers.run(get_current_cause().describe)
         async with self._write_lock:
             requested = list(map(self.registry.get, containers))
             changes = trim_history(
@@ -329,7 +331,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
                 changes[changes.index(change)] = joined
             elif outgoing:
                 change = await self.make_change(project, changes, command, outgoing)
-                changes.append(change)
+                changes.append(replace(change, Owner=owner))
             await self._store(project, changes)
         if change is not None and snapshot:
             await self.data.snapshot_all(list(map(self.registry.get, snapshot)), change.Snapshot)
