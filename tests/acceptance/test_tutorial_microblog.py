@@ -318,7 +318,8 @@ def test_the_log_has_the_traceback_of_a_failed_request(client):
     client.run("docker stop mysql")
     with pytest.raises(OSError, match="500"):
         Browser(client.port(8000)).submit("/auth/login", username="ann", password="pw")
-    written = client.run("docker logs microblog")
+    # gunicorn writes the access log after it has sent the response.
+    written = poll(partial(client.run, "docker logs microblog"), '"POST /auth/login HTTP/1.1" 500')
     assert written.startswith(before)
     failed = written.removeprefix(before)
     assert "Exception on /auth/login [POST]" in failed

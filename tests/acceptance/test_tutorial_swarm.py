@@ -23,6 +23,7 @@ from integration.swarm.faults import until
 from integration.swarm.lab import Lab
 
 PRIVATE = "miguelgrinberg/site"
+FETCH_TIMEOUT_S = 30
 STACK = """
 version: "3.7"
 services:
@@ -66,7 +67,7 @@ class Cluster:
         counts: Counter[bytes] = Counter()
         for node in self.nodes:
             for _ in range(count):
-                answer = node.fetch(self.port(port))
+                answer = node.fetch(self.port(port), timeout_s=FETCH_TIMEOUT_S)
                 assert b" 200 OK" in answer, answer
                 counts[answer.split(b"\r\n\r\n", 1)[1].strip()] += 1
         return counts
@@ -177,7 +178,7 @@ def test_every_machine_answers_on_the_published_port(cluster):
     (page,) = cluster.pages(80)
     assert b"<title>Welcome to nginx!</title>" in page
     at = (cluster.master.address, cluster.port(80))
-    assert b"Welcome to nginx!" in cluster.node1.fetch(at[1], host=at[0])
+    assert b"Welcome to nginx!" in cluster.node1.fetch(at[1], host=at[0], timeout_s=FETCH_TIMEOUT_S)
     cluster.run("docker service rm webserver")
 
 
@@ -229,7 +230,10 @@ def test_a_stack_is_deployed_from_its_file_with_a_secret(cluster, tmp_path):
     deploy = "docker stack deploy -c docker-stack.yml --detach=false shop"
     assert "Creating service shop_web" in cluster.run(deploy, folder=tmp_path)
     assert sorted(cluster.running("shop_web")) == ["node1", "node2", "node3"]
-    assert all(node.fetch(8081).endswith(b"\nAhoy from a secret") for node in cluster.nodes)
+    assert all(
+        node.fetch(8081, timeout_s=FETCH_TIMEOUT_S).endswith(b"\nAhoy from a secret")
+        for node in cluster.nodes
+    )
     assert "shop_web" in cluster.run("docker stack services shop")
     cluster.run("docker stack rm shop")
     until(lambda: not cluster.run("docker stack ls --format '{{.Name}}'").strip())

@@ -70,7 +70,8 @@ def test_a_dead_server_fails_the_test_only_if_it_was_verified_before(engine):
 def test_a_copy_must_answer_its_domain_even_if_it_listens_and_dumps(tmp_path):
     with WebServer().running() as server:
         labels = ("-lorg.sampan.domain=app.internal:3000", "-lorg.sampan.backup.dump=echo rows")
-        start_server(server, "app", RESPONDER, *labels, "-p3000", SHORT_TIMEOUT)
+        timeout = "-lorg.sampan.update.timeout=6s"  # the copy must listen before the last probe
+        start_server(server, "app", RESPONDER, *labels, "-p3000", timeout)
         status = server.home / "data/volumes/app/_data/status"
         status.write_text("500")
         server.sampan("backup", "--to", *make_repository(tmp_path))

@@ -275,13 +275,13 @@ def test_a_hanging_dump_is_terminated(engine):
 
     engine.start_idle("db", "-vrows:/d", "-l", "org.sampan.backup.dump=sleep 999 | cat")
     assert "didn't finish within 1s" in refuse(engine.sampan, "backup", "--max-dump", "1s")
-    assert ("999" in list_processes(), read_status(engine)["unsaved"]) == (False, [])
+    assert ("sleep 999" in list_processes(), read_status(engine)["unsaved"]) == (False, [])
     with closing(engine.http()) as connection:
         body = json.dumps({"settings": {"max_dump": "1h"}})
         connection.request("POST", "/backups/save", body, {"Content-Type": "application/json"})
         eventually((engine.home / "data/backup/work/dump.json").exists)
-    eventually(lambda: "999" not in list_processes())  # its client has left
-    assert read_status(engine)["runs"][-1]["result"] == "cancelled"
+    eventually(lambda: "sleep 999" not in list_processes())  # its client has left
+    eventually(lambda: read_status(engine)["runs"][-1]["result"] == "cancelled")
 
 
 def test_the_restore_test_notices_a_database_that_is_not_in_its_volume(engine):

@@ -19,7 +19,7 @@ from integration.backup.scenes import (
     write_files,
 )
 from integration.engine.scenes import SERVE, refuse, start_page, write_project
-from integration.harness import BUSYBOX, read_page, running_engine
+from integration.harness import BUSYBOX, eventually, read_page, running_engine
 from integration.small_disk import MIB, SmallDisk, engine_on_small_disk
 from support.programs import write_script
 
@@ -115,7 +115,7 @@ def test_the_last_backup_with_the_content_of_an_emptied_directory_is_retained(en
         engine.sampan("backup")
     assert [backup["ID"] for backup in list_backups(engine)][1:] == [full["ID"]]
     note = f"volume cache was emptied; backup {full['ID']} has its content"
-    assert note in " ".join(engine.sampan("status", check=False).stdout.split())
+    eventually(lambda: note in " ".join(engine.sampan("status", check=False).stdout.split()))
     assert note in engine.sampan("restore", "cache", "--as", "copy").stderr
     engine.sampan("backup", "--include", "cache")
     assert len(list_backups(engine)) == 1

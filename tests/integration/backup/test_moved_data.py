@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from integration.backup.scenes import list_backups, mounted_disk, write_files
+from integration.backup.scenes import await_status, list_backups, mounted_disk, write_files
 from integration.engine.scenes import refuse, write_project
 from integration.harness import BUSYBOX
 
@@ -60,7 +60,7 @@ def test_the_last_backup_of_a_project_that_is_down_is_retained(engine, tmp_path)
     shutil.rmtree(shop)
     engine.sampan("backup")
     assert [backup["ID"] for backup in list_backups(engine)][1:] == [full["ID"]]
-    assert "No longer backed up" in engine.sampan("status", check=False).stdout
+    await_status(engine, "No longer backed up")
     engine.sampan("backup", "--exclude", shop)
     assert len(list_backups(engine)) == 1
 
@@ -105,4 +105,4 @@ def test_a_missing_saved_compose_file_gives_advice_and_its_backup_is_retained(en
     shop.rename(tmp_path / "moved")
     engine.sampan("backup", "--keep", "last=1")
     assert len(list_backups(engine)) == 2
-    assert f"{shop}/compose.yaml no longer exists" in engine.sampan("status", check=False).stdout
+    await_status(engine, f"{shop}/compose.yaml no longer exists")

@@ -155,7 +155,7 @@ def test_a_failure_reports_the_reason_and_leaves_nothing(built, engine, steps, c
     assert text in done.stderr
     if "USER" not in steps:  # steps before the failure stay, as the cache
         assert engine.call("GET", "/images/json?all=1") == before
-    assert left(engine, "exit 9") == []
+    assert left(engine, "^/bin/sh -c exit 9") == []
 
 
 def test_a_script_runs_in_the_interpreter_that_it_names(built):

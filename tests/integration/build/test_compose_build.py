@@ -116,7 +116,7 @@ def test_a_cancelled_build_leaves_nothing(start, engine, number):
 def test_failures_use_buildkit_error_messages(compose, engine, dockerfile, message):
     # Two of the client's calls get the error, so the words before it vary.
     assert message in compose(dockerfile, statuses={1, 17})
-    assert not left(engine, "exit 3")
+    assert not left(engine, "^/bin/sh -c echo out; exit 3")
 
 
 def test_a_missing_dockerfile(compose):

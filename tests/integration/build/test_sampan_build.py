@@ -135,7 +135,7 @@ def test_raw_json(buildkit):
 
 
 def test_a_terminal_gets_the_live_display(engine, put):
-    context = put("FROM busybox\nRUN echo from within; sleep 6433 || true\n")
+    context = put("FROM busybox\nRUN echo from within; sleep 6434 || true\n")
     words = [SAMPAN, "-H", engine.host, "build", "--no-cache", context]
     ours, theirs = pty.openpty()
     process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=theirs, stderr=theirs)
@@ -143,7 +143,7 @@ def test_a_terminal_gets_the_live_display(engine, put):
     said = b""
     while b"=> => # from within" not in said:  # while it runs
         said += os.read(ours, 65536)
-    (sleeper,) = eventually(lambda: processes("^sleep 6433"))
+    (sleeper,) = eventually(lambda: processes("^sleep 6434"))
     os.kill(int(sleeper), signal.SIGKILL)
     with suppress(OSError):  # the terminal's end
         while piece := os.read(ours, 65536):

@@ -55,9 +55,17 @@ class Browser(Program):
     async def _connect(self) -> None:
         port = self._port_file.read_text().split()[0]
         self._session = aiohttp.ClientSession()
-        async with self._session.get(f"http://127.0.0.1:{port}/json/list") as answer:
-            page = next(target for target in await answer.json() if target["type"] == "page")
+        page = await asyncio.wait_for(self._wait_for_page(port), 120)
         self._socket = await self._session.ws_connect(page["webSocketDebuggerUrl"], max_msg_size=0)
+
+    async def _wait_for_page(self, port: str) -> dict:
+        """Return the first tab. Chromium opens its DevTools port before it creates the tab."""
+        while True:
+            async with self._session.get(f"http://127.0.0.1:{port}/json/list") as answer:
+                pages = [target for target in await answer.json() if target["type"] == "page"]
+            if pages:
+                return pages[0]
+            await asyncio.sleep(0.05)
 
     def send(self, method: str, **parameters: object) -> dict:
         self._number += 1
