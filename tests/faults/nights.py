@@ -47,7 +47,7 @@ MIGRATED = """
     depends_on: {{migrate: {{condition: service_completed_successfully}}}}
   migrate: {{image: "{image}", command: [sh, /main, exit]}}
 """
-ROLLING = "    x-sampan: {update: {monitor: 2s, drain: 1s}}"
+ROLLING = "    x-sampan: {{update: {{monitor: {monitor}, drain: 1s}}}}"
 
 
 class Night:
@@ -108,7 +108,8 @@ class Night:
     def compose(self, name, tag, script, *words, check=True):
         file = self.folder / f"{name}.yaml"
         text = SERVICE.format(image=self.release(name, tag, script))
-        file.write_text(text + ROLLING * ("--rolling" in words))
+        monitor = "2s" if script == IDLE else "1m"  # the exit of a broken release ends the wait
+        file.write_text(text + ROLLING.format(monitor=monitor) * ("--rolling" in words))
         return self.sampan("compose", "-p", name, "-f", file, *words, check=check)
 
     def why(self, subject):
@@ -257,7 +258,7 @@ def broken_deploy(night, name):
 
 
 def broken_automatic_update(night, name):
-    night.follow(name)
+    night.follow(name, "-l", "org.sampan.update.monitor=1m")  # the exit ends the wait
     night.release(name, "1.1.0", "exit 5")
     yield name, r"failed to update from 1.0.0 to 1.1.0 .*status 5"
     yield night.docker("rm", "-f", name)

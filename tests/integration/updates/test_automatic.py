@@ -70,6 +70,17 @@ def run(engine, name, image, **labels):
     engine.sampan("run", "-d", "--name", name, *QUICK, *words, image, "sh", "/main")
 
 
+def make_readiness_flags(release_file):
+    """Return `run` flags with which every version but "one" is unready until the file exists."""
+    release_file.parent.mkdir()
+    return (
+        f"--volume={release_file.parent}:/flags:ro",
+        f"--health-cmd=grep -q one /main || test -e /flags/{release_file.name}",
+        "--health-start-period=10m",
+        "--health-start-interval=200ms",
+    )
+
+
 def await_word(engine, name, word):
     def is_there():
         time.sleep(0.3)
@@ -108,11 +119,14 @@ def test_a_broken_digest_is_undone_and_not_tried_again(engine, registry):
 
 def test_an_update_interrupted_by_a_kill_is_retried(engine, registry):
     image = registry.release("cut:latest", "one")
-    run(engine, "cut", image, update="digest", **{"update.monitor": "3s"})
+    release_file = engine.home / "cut/ready"
+    options = ("--name=cut", "-lorg.sampan.update=digest", *make_readiness_flags(release_file))
+    engine.sampan("run", "-d", *options, *QUICK, image, "sh", "/main")
     successor = inspect(engine, "cut", "{{.Id}}")[:12] + "_cut"
     registry.release("cut:latest", "two")
     await_word(engine, successor, "two")
     engine.restart()
+    release_file.touch()
     await_word(engine, "cut", "two")
     eventually(lambda: inspect(engine, "cut", "{{.Image}}") == inspect(engine, image, "{{.Id}}"))
 

@@ -9,7 +9,7 @@ import pytest
 from integration.engine.scenes import write_project
 from integration.harness import BUSYBOX, eventually, running_engine
 from integration.scripted_registry import digest_of
-from integration.updates.test_automatic import Releasing, list_updates, run
+from integration.updates.test_automatic import Releasing, list_updates, make_readiness_flags, run
 from support.programs import program
 
 # Each release notes who runs it, with the inline config. As a migration it ends with STATUS.
@@ -199,6 +199,8 @@ def test_a_standalone_container_rolls_back_and_a_stop_bans_nothing(engine, regis
         )
 
     flags = ["-l", "org.sampan.update=digest", "-l", "org.sampan.update.monitor=3s", "-v", "/data"]
+    release_file = engine.home / "lone/ready"
+    flags += make_readiness_flags(release_file)
     image = registry.release("lone:latest", "one")
     engine.sampan(
         "run", "-d", "--name", "lone", "--stop-signal", "KILL", *flags, image, "sh", "/main"
@@ -212,6 +214,7 @@ def test_a_standalone_container_rolls_back_and_a_stop_bans_nothing(engine, regis
     )
     engine.call("POST", "/containers/lone/stop")
     eventually(lambda: list_updates(engine)["lone"]["Status"] == "waits: the container is exited")
+    release_file.touch()
     engine.docker("start", "lone")
     await_main("two")
     eventually(lambda: list_updates(engine)["lone"]["Status"] == "up to date")

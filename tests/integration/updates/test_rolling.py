@@ -135,9 +135,10 @@ def test_rollback_restores_configuration_and_a_pruned_image(make_site):
     assert "rollback" in site.compose("history").stdout.splitlines()[1]
 
 
-def write_sleeper(site, service):
+def write_sleeper(site, service, timeout="1m"):
     site.file.write_text(
-        "name: site\nx-sampan: {update: {monitor: 200ms, timeout: 1s, snapshot: false}}\n"
+        "name: site\n"
+        f"x-sampan: {{update: {{monitor: 200ms, timeout: {timeout}, snapshot: false}}}}\n"
         f"services:\n  web: {{image: busybox, {service}}}\n"
     )
 
@@ -188,7 +189,7 @@ def test_an_update_whose_stop_a_kill_interrupted_is_tried_again_and_undone(make_
     site.compose("up", "-d")
     assert eventually(lambda: "up" in site.compose("logs").stdout, 30)
     old = site.engine.inspect("site-web-1")
-    write_sleeper(site, "command: sleep 999, volumes: [/data], healthcheck: {test: 'false'}")
+    write_sleeper(site, "command: sleep 999, volumes: [/data], healthcheck: {test: 'false'}", "1s")
     with site.spawn("up", "-d"):
         assert eventually(lambda: "ending" in site.engine.sampan("logs", old["Id"]).stdout, 30)
         site.engine.restart()
@@ -204,7 +205,8 @@ def test_a_failed_update_doesnt_keep_other_services_down(make_site):
     job = "  job: {image: busybox, init: true, command: sleep %d, depends_on: [web], "
     job += "x-sampan: {update: recreate}}\n"
     for seconds, test in ((998, "true"), (999, "echo no; false")):
-        write_sleeper(site, f"command: sleep 999, init: true, healthcheck: {{test: '{test}'}}")
+        web = f"command: sleep 999, init: true, healthcheck: {{test: '{test}'}}"
+        write_sleeper(site, web, "8s")  # the first version must become healthy in this time
         site.file.write_text(site.file.read_text() + job % seconds)
         done = site.compose("up", "-d", check=False)
     assert "was undone: the new container isn't healthy" in done.stderr
