@@ -43,6 +43,8 @@ CUT = 255  # the docker CLI's own, without a word, when the daemon dies during a
 DIED = re.compile(
     r"cannot connect|during connect|EOF|connection reset|broken pipe|use of closed|not recover"
     r"|closed network connection|connection refused"
+    # the daemon was replaced between two requests of an exec, which the next daemon does not know
+    r"|no such exec instance|unable to upgrade to tcp, received 404"
     r"|failed to connect to the docker API",  # the next daemon has removed the old socket
     re.IGNORECASE,
 )

@@ -1,6 +1,5 @@
 """What a new daemon makes of what a killed one left."""
 
-import asyncio
 import os
 import signal
 from pathlib import Path
@@ -16,12 +15,18 @@ from sampan.store.metadata import Documents
 pytestmark = pytest.mark.anyio
 
 
-async def test_exits_while_the_daemon_was_down_are_recorded(world):
-    ended = await world.run("sh", "-c", "sleep 0.5; exit 7")
-    removed = await world.run("sh", "-c", "sleep 0.5; exit 8", AutoRemove=True)
-    again = await world.run("sh", "-c", "echo up; sleep 0.5; exit 9", restart="on-failure")
+async def test_exits_while_the_daemon_was_down_are_recorded(world, tmp_path):
+    wait = "until [ -e /shared/exit ]; do sleep 0.05; done"
+    binds = [f"{tmp_path}:/shared"]
+    ended = await world.run("sh", "-c", f"{wait}; exit 7", Binds=binds)
+    removed = await world.run("sh", "-c", f"{wait}; exit 8", Binds=binds, AutoRemove=True)
+    again = await world.run(
+        "sh", "-c", f"echo up; {wait}; exit 9", Binds=binds, restart="on-failure"
+    )
     await world.die()
-    await asyncio.sleep(1)
+    (tmp_path / "exit").touch()
+    directories = [world.paths.task_dir(identifier) for identifier in (ended, removed, again)]
+    await eventually(lambda: all((directory / "exit.json").exists() for directory in directories))
     world = await world.reborn()
     state = world.state(ended)
     assert (state.status, state.exit_code) == ("exited", 7)

@@ -21,7 +21,7 @@ def started(engine, cleaned):
             how = f"--label=org.sampan.health-on-failure={reaction}"
         script = "trap 'exit 5' TERM; while :; do sleep 0.1; done"
         name = say("run", "-d", how, *PROBE, *flags, BUSYBOX, "sh", "-c", script).stdout.strip()
-        engine.docker("exec", name, "touch", "/bad")
+        engine.docker("exec", "-d", name, "touch", "/bad")  # the reaction may kill `touch`
         return name
 
     return run

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from integration.engine.scenes import start_script
+from integration.harness import eventually
 from integration.scripted_registry import layer_tar
 from support.tarballs import bare, make_tar, symlink
 
@@ -35,7 +36,8 @@ def test_cp_in_and_out_cannot_escape_a_tree_whose_symlinks_change(engine, tmp_pa
     for _ in range(SWAPS):
         assert b"the host's" not in engine.request("GET", f"{spot}/secret")[1]
     statuses = {engine.request("PUT", spot, sent)[0] for _ in range(SWAPS)}
-    assert 200 in statuses
+    # On a busy host, the container may not be scheduled at all during those requests.
+    eventually(lambda: 200 in statuses or engine.request("PUT", spot, sent)[0] == 200)
     assert (outside / "secret").read_text() == "the host's"
     assert [path.name for path in outside.iterdir()] == ["secret"]
 

@@ -13,6 +13,10 @@ from integration.harness import eventually, read_page, running_engine
 SERVE = ["busybox", "sh", "-c", "echo served > index.html; exec httpd -f -p 80"]
 
 
+def _wait_until_listening(cli, name):
+    eventually(lambda: ":80 " in cli("exec", name, "netstat", "-ltn").stdout)
+
+
 def test_published_port_answers_on_loopback(cli):
     cli("run", "-d", "--name", "web", "-p", "127.0.0.1:0:80", *SERVE)
     line = cli("port", "web").stdout.strip()
@@ -89,6 +93,7 @@ def _echo(client):
 
 def test_links_provide_hostnames_and_environment_variables(cli):
     cli("run", "-d", "--name", "db", "-e", "TOKEN=t", "--expose", "80", *SERVE)
+    _wait_until_listening(cli, "db")
     script = "wget -qO- http://database/; cat /etc/hosts; env"
     out = cli("run", "--rm", "--link", "db:database", "busybox", "sh", "-c", script).stdout
     assert out.startswith("served\n")
@@ -99,6 +104,7 @@ def test_links_provide_hostnames_and_environment_variables(cli):
 
 def test_a_linked_container_gets_a_child_name_and_may_share_a_network(cli):
     cli("run", "-d", "--name", "first", *SERVE)
+    _wait_until_listening(cli, "first")
     cli("run", "-d", "--name", "second", "--network", "container:first", "busybox", "sleep", "60")
     words = ("--name", "app", "--link", "second:web", "busybox", "wget", "-qO-", "http://web/")
     assert cli("run", *words).stdout == "served\n"
@@ -115,6 +121,7 @@ def test_network_modes_none_and_host(cli):
 def test_user_networks_resolve_names_and_aliases(cli, cleaned):
     cli("network", "create", "back")
     cli("run", "-d", "--name", "srv", "--network", "back", "--network-alias", "web", *SERVE)
+    _wait_until_listening(cli, "srv")
     for name in ("web", "srv"):
         out = cli("run", "--rm", "--network", "back", "busybox", "wget", "-qO-", f"http://{name}/")
         assert out.stdout == "served\n"

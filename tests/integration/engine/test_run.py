@@ -84,7 +84,7 @@ def test_limits_reach_the_cgroup_and_inspect(cli):
     cli("run", "-d", "--name", "small", "-m", "64m", "--cpus", "0.5", "busybox", "sleep", "60")
     facts = json.loads(cli("inspect", "small").stdout)[0]["HostConfig"]
     assert (facts["Memory"], facts["NanoCpus"]) == (64 << 20, 500_000_000)
-    forks = ("busybox", "sh", "-c", "for i in 1 2 3 4 5 6 7 8 9; do sleep 2 & done; wait")
+    forks = ("busybox", "sh", "-c", "for i in 1 2 3 4 5 6 7 8 9; do sleep 30 & done; wait")
     assert "fork" in refuse(cli, "run", "--rm", "--pids-limit", "6", *forks, status=2)
 
 

@@ -30,7 +30,7 @@ async def test_stats_and_update_of_a_live_cgroup(bench):
 
 
 async def test_process_limit_stops_forks(bench):
-    text, code = await bench.play("for i in 1 2 3 4 5 6; do sleep 1 & done; wait", PidsLimit=4)
+    text, code = await bench.play("for i in 1 2 3 4 5 6; do sleep 30 & done; wait", PidsLimit=4)
     assert ("fork" in text, code) == (True, 2)
 
 

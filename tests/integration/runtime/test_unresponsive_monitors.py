@@ -74,8 +74,8 @@ async def test_an_unresponsive_monitor_is_adopted_when_it_responds_again(bench, 
 
 
 async def test_a_pause_reported_as_failed_does_not_take_effect_later(bench, monkeypatch):
-    monkeypatch.setattr(control, "RUNTIME_TIMEOUT_S", 0.2)
     task = await bench.launch("sh", "-c", "read x; exit 6", open_stdin=True)
+    monkeypatch.setattr(control, "RUNTIME_TIMEOUT_S", 0.2)
     signal_monitor(task, signal.SIGSTOP)
     with pytest.raises(Unavailable, match="doesn't answer"):
         await task.pause()

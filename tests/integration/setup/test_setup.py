@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from integration.harness import SAMPAN
+from integration.harness import SAMPAN, eventually
 from support.programs import write_script
 
 TRACE = re.compile(r"trial[0-9]|sampan_trial|sampan-setup-")
@@ -42,7 +42,7 @@ def test_every_engine_requirement_is_probed_without_leftovers():
         assert findings[name]["Found"] == "works"
     assert findings["vxlan"]["Status"] == findings["numgen, reject"]["Status"] == "ok"
     assert findings["a container"]["Found"] == "started and stopped by crun"
-    assert traces() == []
+    eventually(lambda: traces() == [])  # other test files run `sampan setup` concurrently
     assert Path("/proc/sys/net/ipv4/conf/all/route_localnet").read_text() == forwarding
 
 

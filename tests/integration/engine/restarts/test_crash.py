@@ -22,11 +22,12 @@ from support.filling import archive_images
 MOMENTS = (0.2, 0.4, 0.6, 0.8)  # fractions of the time that an operation takes
 
 
-def interrupt(engine, delay_s, *argv, client="docker", stdin=None):
+def interrupt(engine, delay_s, *argv, client="docker", stdin=None, has_begun=lambda: True):
     """Kill and restart the daemon while a client waits for its answer; check that all is whole."""
     with ThreadPoolExecutor() as pool:
         pool.submit(getattr(engine, client), *argv, check=False, stdin=stdin)
         time.sleep(delay_s)
+        eventually(has_begun)
         engine.restart()
     check_whole(engine)
 
@@ -208,7 +209,7 @@ def test_pull_killed_while_a_layer_stalls_leaves_nothing(engine):
     with ScriptedRegistry() as registry:
         name = registry.add("app", busybox_rootfs(), layer_tar({"big": os.urandom(1 << 20)}))
         registry.faults[registry.layers_of("app")[1]] = stall
-        interrupt(engine, 1, "pull", name)
+        interrupt(engine, 1, "pull", name, has_begun=lambda: registry.sent["half"])
         released.set()
         assert name not in engine.docker("images", "--format", "{{.Repository}}").stdout
         registry.faults.clear()
