@@ -9,6 +9,7 @@ import pytest
 from integration.backup.scenes import make_repository
 from integration.harness import SAMPAN, Engine, eventually, read_page
 from released.versions import RELEASES, find_program, mark_older_as_slow
+from sampan.swarm.node.identity import PEER_PORT_OFFSET
 from support.ports import find_free_port
 
 pytestmark = pytest.mark.timeout(300)
@@ -182,7 +183,7 @@ def test_backups_trash_snapshots_jobs_and_history_survive_an_upgrade(commit, tmp
 def test_a_swarm_keeps_working_after_an_upgrade(commit):
     with Upgraded(commit).running() as engine:
         old = engine.old
-        at = f"127.0.0.1:{find_free_port()}"
+        at = f"127.0.0.1:{find_free_port(PEER_PORT_OFFSET)}"
         ports = ("--data-path-port", str(find_free_port()))
         old("swarm", "init", "--advertise-addr", at, "--listen-addr", at, *ports)
         try:

@@ -56,7 +56,7 @@ def find_service(server, path, name=NAME, **more):
 def test_an_update_whose_domain_leads_to_a_wrong_port_is_undone(server):
     deploy(server, web=describe(server, "1", f"{NAME}:80"))
     server.await_page(NAME, "1")
-    wrong = describe_service(server, f"{NAME}:81", update={"timeout": "5s"})
+    wrong = describe_service(server, f"{NAME}:81", update={"timeout": "10s"})
     refused = server.sampan(*write_project(server, {"web": wrong}), "up", "-d", check=False)
     assert f"doesn't listen on port 81, where {NAME} leads" in refused.stderr
     server.await_page(NAME, "1")

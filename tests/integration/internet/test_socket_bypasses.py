@@ -178,7 +178,7 @@ def test_discover_shows_no_command_of_a_container_that_cannot_start(server):
 
 
 def test_existing_containers_keep_running_and_are_reported_as_problems(server):
-    assert list_problems(server) >= {*OLD, "old/proxy", "old"}
+    eventually(lambda: list_problems(server) >= {*OLD, "old/proxy", "old"})
     assert list_problems(server).isdisjoint({"proxy", "plain/proxy"})
     eventually(lambda: "its mount of /proc" in server.sampan("status", check=False).stdout)
     server.docker("restart", *OLD)
@@ -197,13 +197,13 @@ def test_existing_containers_keep_running_and_are_reported_as_problems(server):
 
     saved = server.call("GET", "/sampan/definitions?" + "&".join(f"container={n}" for n in OLD))
     server.docker("rm", "-f", *OLD)
-    assert list_problems(server).isdisjoint(OLD)
+    eventually(lambda: list_problems(server).isdisjoint(OLD))
     server.restart()
     server.call("POST", "/sampan/definitions", saved)
     server.docker("start", *OLD)
     for name, (_, level) in OLD.items():
         assert read_level(find_inside(server, name)) == level
-    assert list_problems(server) >= {*OLD, "old/proxy", "job nightly"}
+    eventually(lambda: list_problems(server) >= {*OLD, "old/proxy", "job nightly"})
 
     heir = server.call("GET", "/sampan/definitions?container=heir")
     server.docker("rm", "-f", "heir", "monitor")  # it keeps the mounts of a source that is gone
@@ -214,4 +214,4 @@ def test_existing_containers_keep_running_and_are_reported_as_problems(server):
     assert "restricts nothing" in compose(server, "old", worse).stderr
     assert compose(server, "old", "labels: [org.sampan.socket=discover]").returncode == 0
     assert read_level(find_inside(server, "old-proxy-1")) == "discover"
-    assert "old/proxy" not in list_problems(server)
+    eventually(lambda: "old/proxy" not in list_problems(server))

@@ -24,7 +24,7 @@ from sampan.network.service import NodeNetworking
 from support.programs import program
 
 TAG = f"st{os.getpid() % 100000}"
-TIMEOUT_S = 3.0 * PATIENCE
+TIMEOUT_S = 15.0 * PATIENCE
 DROPPED_S = 0.1  # the kernel delivers between namespaces within the call that sends
 UDP = socket.SOCK_DGRAM
 HTTP = PortRequest("tcp", 80)

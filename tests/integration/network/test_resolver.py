@@ -10,7 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from faults.outcome import count_descriptors
-from integration.network.arena import NAME_SERVER, UDP, make_query, parse_answer, run_tool
+from integration.network.arena import (
+    NAME_SERVER,
+    TIMEOUT_S,
+    UDP,
+    make_query,
+    parse_answer,
+    run_tool,
+)
 from sampan.network.dns import dns, dns_server
 from sampan.network.slots import SocketSlots
 
@@ -84,6 +91,13 @@ async def test_container_may_bind_port_53_itself(web):
 
 
 async def test_unknown_names_are_forwarded_to_upstream_servers_in_order(arena, monkeypatch):
+    exchange = dns_server._exchange_udp
+
+    def exchange_and_extend_next_timeout(*arguments):
+        monkeypatch.setattr(dns_server, "UPSTREAM_TIMEOUT_S", TIMEOUT_S)
+        return exchange(*arguments)
+
+    monkeypatch.setattr(dns_server, "UPSTREAM_TIMEOUT_S", TIMEOUT_S)
     addresses = UPSTREAM, "127.0.53.54"
     use_upstream(arena, *addresses)
     web = await arena.run(await arena.create())
@@ -94,6 +108,8 @@ async def test_unknown_names_are_forwarded_to_upstream_servers_in_order(arena, m
     assert await resolve_through(web, (first, dns.REFUSED)) == dns.REFUSED
     monkeypatch.setattr(dns_server, "UPSTREAM_TIMEOUT_S", 0.2)  # the first is silent from now on
     assert await resolve_through(web) == dns.SERVFAIL
+    # Only the silent server gets the short timeout: a busy machine may delay the second's response.
+    monkeypatch.setattr(dns_server, "_exchange_udp", exchange_and_extend_next_timeout)
     assert await resolve_through(web, (arena.listen(53, addresses[1], UDP), 0)) == {"9.9.9.9"}
 
 

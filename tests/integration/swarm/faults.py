@@ -27,6 +27,7 @@ SERVE = 'mkdir /w; echo "$0 $(hostname)" > /w/index.html; exec httpd -f -vv -p 8
 QUICK = ("--init", "--stop-grace-period", "1s")
 SLEEP = (BUSYBOX, "sleep", "1000000")
 WAIT_S = 60
+RESPONSE_TIMEOUT_S = 8.0  # for a request that must succeed at the first attempt
 
 Result = TypeVar("Result")
 
@@ -223,9 +224,9 @@ class Swarm:
         }
 
 
-def page(node: LabNode) -> str:
+def page(node: LabNode, timeout_s: float = 1.0) -> str:
     """What the published port answers on a node. Raises OSError."""
-    return node.call(lambda: fetch("127.0.0.1", PORT))
+    return node.call(lambda: fetch("127.0.0.1", PORT, timeout_s))
 
 
 def fetch(host: str, port: int, timeout_s: float = 1.0) -> str:

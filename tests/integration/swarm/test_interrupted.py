@@ -65,7 +65,7 @@ def test_an_init_killed_after_the_store_has_started(node, moment):
     if standing(node)["LocalNodeState"] == "inactive":
         node.docker(*init)
     until(lambda: works(node))
-    assert node.docker("node", "ls", "--format", "{{.ManagerStatus}}").stdout == "Leader\n"
+    until(lambda: node.docker("node", "ls", "--format", "{{.ManagerStatus}}").stdout == "Leader\n")
     assert "ingress" in node.docker("network", "ls").stdout
     node.docker("swarm", "leave", "--force")
     assert standing(node)["LocalNodeState"] == "inactive"

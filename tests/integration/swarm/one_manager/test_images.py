@@ -1,6 +1,7 @@
 """A service's image is fetched once, and goes from node to node."""
 
 import subprocess
+from functools import partial
 
 import pytest
 
@@ -55,6 +56,7 @@ def test_nodes_get_an_image_from_each_other_when_the_registry_is_gone(swarm, reg
         until(lambda: swarm.as_wanted(manager, "shared", 2))
         for node in swarm.nodes[1:]:
             (container,) = swarm.containers(node, "shared")
-            assert node.docker("logs", container).stdout == "shared\n"
+            read_logs = partial(node.docker, "logs", container)
+            until(lambda read_logs=read_logs: read_logs().stdout == "shared\n")
     finally:
         manager.docker("service", "rm", "shared")

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from integration.harness import BUSYBOX
-from integration.swarm.faults import SLEEP, page, until
+from integration.swarm.faults import RESPONSE_TIMEOUT_S, SLEEP, page, until
 from sampan.linux.net.netlink import Netlink
 
 
@@ -25,7 +25,7 @@ def web(swarm):
 
 def answers(node, count=4):
     """Who answers on the node's published port, and how often."""
-    return Counter(page(node) for _ in range(count))
+    return Counter(page(node, RESPONSE_TIMEOUT_S) for _ in range(count))
 
 
 def backends(node):
@@ -45,7 +45,7 @@ def lines(output):
 def test_every_node_balances_in_strict_round_robin(swarm, web):
     for node in swarm.nodes:
         assert sorted(answers(node, 6).values()) == [3, 3]
-        assert b" 200 " in swarm.nodes[2].fetch(8080, host=node.address)
+        assert b" 200 " in swarm.nodes[2].fetch(8080, node.address, RESPONSE_TIMEOUT_S)
 
 
 def test_inspect_shows_nodes_and_services_of_a_network(swarm, web):
@@ -144,10 +144,16 @@ def test_unused_network_resources_are_removed(swarm, web):
         with Netlink() as netlink:
             return sum(link.kind == "vxlan" for link in netlink.list_links())
 
+    def is_refused(node):
+        try:
+            node.fetch(8080)
+        except ConnectionRefusedError:
+            return True
+        return False
+
     for node in swarm.nodes:
         until(lambda node=node: node.call(count_tunnels) == 1)  # ingress
-        with pytest.raises(ConnectionRefusedError):
-            node.fetch(8080)
+        until(lambda node=node: is_refused(node))
 
 
 def test_a_standalone_container_started_before_its_manager_gets_a_unique_address(swarm):

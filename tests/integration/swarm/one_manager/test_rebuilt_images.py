@@ -47,8 +47,14 @@ class Stack:
                 versions += [entry for entry in config["Env"] if entry.startswith("VERSION=")]
         return versions
 
+    def is_updating(self):
+        status = self.swarm.get(self.manager, f"/services/{SERVICE}").get("UpdateStatus") or {}
+        return status.get("State") in {"updating", "rollback_started"}
+
     def await_version(self, version, replicas=1):
         until(lambda: self.list_versions() == [f"VERSION={version}"] * replicas)
+        # Completing an update writes the service, which makes a concurrent update out of sequence.
+        until(lambda: not self.is_updating())
 
 
 @pytest.fixture

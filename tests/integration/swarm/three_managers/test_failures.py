@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from integration.swarm.faults import PORT, Requests, page, until, write
+from integration.swarm.faults import PORT, RESPONSE_TIMEOUT_S, Requests, page, until, write
 from integration.swarm.lab import on_each
 
 pytestmark = pytest.mark.timeout(180)
@@ -113,7 +113,7 @@ def test_with_two_of_three_managers_down_tasks_run_and_force_new_cluster_recover
     refused = left.docker("service", "scale", "-d", "web=9", check=False)
     assert "The swarm does not have a leader" in refused.stderr
     assert swarm.containers(left, "web") == before[0]
-    assert page(left).startswith("web ")  # all of them run, whoever looks after them
+    assert page(left, RESPONSE_TIMEOUT_S).startswith("web ")  # tasks run without a leader
     left.docker("swarm", "init", "--force-new-cluster", "--advertise-addr", left.address)
     until(lambda: write(left) == 201)
     until(lambda: swarm.leader([left]) is left)
