@@ -188,9 +188,10 @@ def test_traefik_routes_to_containers_and_services_through_a_restricted_socket()
             *(BUSYBOX, "/traefik", "--global.checknewversion=false", "--providers.docker"),
             *("--providers.swarm.refreshseconds=1s", "--providers.providersthrottleduration=0"),
         )
-        node.docker("run", "-d", *serve("container"))
         node.docker("service", "create", "-d", "--no-resolve-image", *serve("service"))
-        await_page("/container", "the container")
         await_page("/service", "the service")
+        # Traefik misses a container that starts before Traefik has subscribed to events.
+        node.docker("run", "-d", *serve("container"))
+        await_page("/container", "the container")
         node.docker("rm", "-f", "container")
         await_page("/container", "404 page not found")

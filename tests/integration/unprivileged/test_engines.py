@@ -229,9 +229,12 @@ def test_a_rolling_update_hands_the_port_over(rootless):
         "deploy": {"update_config": {"monitor": "10ms"}},
     }
     (rootless.home / "compose.yaml").write_text(json.dumps({"services": {"web": service}}))
+    wget = ("busybox", "wget", "-qO-", "127.0.0.1:8004")
     for page, options in (("old", ()), ("new", ("--rolling",))):
         rootless.run("sampan", "compose", "-p", "rolled", "up", "-d", *options, PAGE=page)
-        assert rootless.run("busybox", "wget", "-qO-", "127.0.0.1:8004").stdout == f"{page}\n"
+        if not options:  # only a rolling update waits until the server listens
+            eventually(lambda: not rootless.run(*wget, check=False).returncode)
+        assert rootless.run(*wget).stdout == f"{page}\n"
 
 
 def test_udp_is_forwarded_in_both_directions(rootless):
