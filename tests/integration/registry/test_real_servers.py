@@ -125,7 +125,7 @@ async def test_an_engine_pushes_and_another_pulls(front, connect):
     assert await releases.fetch_tags(reference, ANONYMOUS) == ["1"]
     assert (
         await releases.fetch_digest(reference, ANONYMOUS)
-        == second.images.find_named(reference).root
+        == second.images.find_named(reference).root_digest
     )
     if front.kind == "busy":
         statuses = {status for *_, status, _ in front.server.read_requests()}
