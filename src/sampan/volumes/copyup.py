@@ -67,8 +67,7 @@ def _make_tar_entry(
     kind = find_kind(file_stat)
     if kind is None:
         return None
-    # This runs for every file, so avoid the cost of a Path.
-    link = os.readlink(path) if kind is TarKind.SYMLINK else ""  # noqa: PTH115
+    link = os.readlink(path) if kind is TarKind.SYMLINK else ""  # noqa: PTH115 - a Path is slower
     if file_stat.st_nlink > 1 and kind is not TarKind.DIRECTORY:
         first = links.setdefault((file_stat.st_dev, file_stat.st_ino), name)
         if first != name:

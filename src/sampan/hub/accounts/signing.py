@@ -184,7 +184,7 @@ class Signer:
             scope=claims.get("scope"),
             stamp=claims.get("stamp") or "",
             grants=grants,
-            needs_recheck=bool(claims.get("anew")),
+            needs_recheck=bool(claims.get("anew")),  # the key in tokens that are already issued
             token_id=str(claims.get("token") or ""),
         )
 
