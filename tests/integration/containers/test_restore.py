@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from integration.containers.waiting import eventually
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.run.restore import Restorer
 from sampan.runtime.tasks import TaskService
 from sampan.store.metadata import Documents
@@ -127,7 +127,7 @@ async def test_leftovers_without_a_record_are_cleaned(world):
 
 async def test_an_interrupted_removal_is_finished(world):
     identifier = await world.create("true")
-    await world.registry.update(identifier, record.mark_removing)
+    await world.registry.update(identifier, transitions.mark_removing)
     world = await world.reborn()
     assert world.registry.find(identifier) is None
     assert not world.paths.container_dir(identifier).exists()

@@ -17,19 +17,14 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from sampan.engine.containers.operation import ContainerOperation
-from sampan.engine.containers.record import (
-    ROLE_RETIRED,
-    ROLE_STOP_FIRST,
-    ROLE_UNSTARTED,
-    Container,
-    mark_stop_requested,
-)
+from sampan.engine.containers.record import ROLE_RETIRED, ROLE_STOP_FIRST, ROLE_UNSTARTED, Container
 from sampan.engine.containers.registry import LOCK_TIMEOUT_S
 from sampan.engine.containers.run.connect import ContainerNotConnected, NetworkConnector
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.run_resources import gather_all
 from sampan.engine.containers.run.stop import CannotKill, Stopper, is_stop_signal
 from sampan.engine.containers.run.update import Updater
+from sampan.engine.containers.transitions import mark_stop_requested
 from sampan.errors import Denied, NotFound, NotModified
 from sampan.runtime.signals import parse_signal
 from sampan.wire.container_views import UpdateRequest

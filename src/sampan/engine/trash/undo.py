@@ -15,7 +15,7 @@ import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import record, transitions
 from sampan.engine.containers.create.names import check_name
 from sampan.engine.containers.kinds import HIDDEN_BY_UPDATE
 from sampan.engine.containers.operation import ContainerOperation
@@ -305,7 +305,7 @@ class TrashService(ContainerOperation, kw_only=True):
                     warnings.append(
                         f"volume {volume} of {name} no longer existed, and is now empty"
                     )
-            container = await self._adapt_record(record.set_name(removed, name))
+            container = await self._adapt_record(transitions.set_name(removed, name))
             async with self.registry.lock(removed.id):  # wait for its removal, block the next
                 home = self.paths.container_dir(removed.id)
                 await self.workers.run(home.mkdir, exist_ok=True, mode=0o710)

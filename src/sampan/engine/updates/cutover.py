@@ -9,7 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import record, transitions
 from sampan.engine.containers.features import list_all_port_requests
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, ReplacementState
@@ -161,7 +161,7 @@ def _retire(
     old: Container, *, name: str, endpoints: EndpointsById, succession: ReplacementState
 ) -> Container:
     """Return the old record as retired: renamed, with a stop requested and no published ports."""
-    stopping = record.mark_stop_requested(_replace_endpoints(old, endpoints))
+    stopping = transitions.mark_stop_requested(_replace_endpoints(old, endpoints))
     return replace(stopping, name=name, ports=(), succession=succession)
 
 

@@ -13,7 +13,6 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import pairwise
 
 import msgspec
 from msgspec import field
@@ -21,9 +20,7 @@ from msgspec.structs import replace
 
 from sampan.engine.causes import get_current_cause
 from sampan.engine.containers.kinds import PROJECT_LABEL
-from sampan.engine.containers.operation import ContainerOperation
-from sampan.engine.containers.record import ROLE_RETIRED, Container
-from sampan.engine.definitions.containers import ContainerDefinitions
+from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent
 from sampan.engine.updates.changes import (
     begin_change,
@@ -31,12 +28,12 @@ from sampan.engine.updates.changes import (
     find_replacing_change,
     get_service,
     is_deploy,
-    is_retried,
     list_problems,
     trim_history,
 )
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.differences import describe_differences, describe_legacy_differences
+from sampan.engine.updates.differences import describe_differences
+from sampan.engine.updates.history_reader import HistoryReader
 from sampan.engine.updates.project import ProjectReplicas
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
@@ -48,20 +45,17 @@ from sampan.wire.projects.replacement import (
     ChangeState,
     FailedUpdate,
     ProjectChange,
-    ReplacedContainer,
 )
 
 DOCUMENT_KIND = "project-history"  # in the document store
 MAX_CHANGE_DURATION_S = 86400  # how long a change may still replace its recorded containers
 
 
-class ProjectHistories(ContainerOperation, kw_only=True):
+class ProjectHistories(HistoryReader, kw_only=True):
     """The histories of all projects. Call `load` before anything else."""
 
     documents: Documents
     data: UpdateData
-    definitions: ContainerDefinitions
-    _changes: dict[str, Sequence[ProjectChange]] = field(default_factory=dict)
     _write_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
@@ -126,129 +120,6 @@ class ProjectHistories(ContainerOperation, kw_only=True):
                 await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
             else:
                 await self.workers.run(self.documents.remove, project)
-
-    # --- reading ----------------------------------------------------------------------------------
-
-    def list_changes(self, project: str, *, failed: bool = False) -> list[ProjectChange]:
-        """Return the changes that replaced a container, oldest first; `failed` adds failed ones."""
-        changes = []
-        for change in self._changes.get(project, ()):
-            replaced = [previous for previous in change.Replaced if self.is_replaced(previous.Id)]
-            if replaced or (failed and change.Failed):
-                changes.append(replace(change, Replaced=replaced))
-        return changes
-
-    def list_keys(self) -> list[str]:
-        return list(self._changes)
-
-    def list_entries(self, project: str) -> list[ProjectChange]:
-        """Return the stored changes, which may include containers that aren't replaced yet."""
-        return list(self._changes.get(project, ()))
-
-    def list_unresolved_failures(self) -> dict[str, list[FailedUpdate]]:
-        """Return, by history key, the failures whose data may still need the user's decision."""
-        problems = {key: list_problems(changes) for key, changes in self._changes.items()}
-        return {key: failures for key, failures in problems.items() if failures}
-
-    def find_change(self, old: Container) -> ProjectChange | None:
-        """Return the change that is replacing a container."""
-        return find_replacing_change(self._changes.get(old.history_key, ()), old.id)
-
-    def list_updated_by(self, project: str, number: int) -> list[str]:
-        """Return the services that a change has replaced, and no later one."""
-        last: dict[str, int] = {}
-        for change in self.list_changes(project):
-            last |= dict.fromkeys(map(get_service, change.Replaced), change.Number)
-        return [service for service in last if last[service] == number]
-
-    def list_reported_binds(self, project: str) -> list[str]:
-        """Return the bind mounts that an `up` has already reported as reverted only on request."""
-        changes = self._changes.get(project, ())
-        return max((change.ToldBinds for change in changes), key=len, default=[])
-
-    async def describe_changes(self, project: str, *, failed: bool) -> list[ProjectChange]:
-        """Return `list_changes` with `IsRetry` and each replaced container's `Differences` set."""
-
-        def make_version_key(version: ReplacedContainer) -> str:
-            return "" if project.startswith("/") else version.Name  # standalone: may be renamed
-
-        newer_versions = {}
-        for container in self.registry.list():
-            if container.history_key == project:
-                version = await self.describe(container)
-                newer_versions[make_version_key(version)] = version
-        changes: list[ProjectChange] = []
-        for change in reversed(self.list_changes(project, failed=failed)):
-            described = []
-            # Only the first release named no snapshot.
-            describe = describe_differences if change.Snapshot else describe_legacy_differences
-            for previous in change.Replaced:
-                successor = newer_versions.get(make_version_key(previous), previous)
-                described.append(replace(previous, Differences=describe(previous, successor)))
-            newer_versions |= {make_version_key(previous): previous for previous in described}
-            changes.insert(0, replace(change, Replaced=described))
-        for index, (earlier, change) in enumerate(pairwise(list(changes)), 1):
-            changes[index] = replace(change, IsRetry=is_retried(earlier, change))
-        return changes
-
-    async def describe(self, container: Container) -> ReplacedContainer:
-        """Return the container's definition, image IDs and mounts as a history entry."""
-        definition = await self.definitions.export(container)
-        mounted = [mount.ImageId for mount in definition.Mounts if mount.ImageId]
-        binds = [mount for mount in container.mounts if mount.type == "bind"]
-        return ReplacedContainer(
-            Id=definition.Id,
-            Name=definition.Name,
-            Images=[definition.ImageId, *mounted],
-            Config=definition.Request,
-            Files=definition.Files,
-            Binds={mount.destination: mount.source for mount in binds if not mount.asked_source},
-            MountedFiles=list(container.mounted_files),
-            Volumes={
-                mount.Destination: mount.Name
-                for mount in definition.Mounts
-                if mount.Type == "volume"
-            },
-        )
-
-    async def list_attempts(self, project: str, number: int) -> list[ProjectChange]:
-        """Return a change, preceded by the failed attempts that it retries. Raises NotFound."""
-        changes = await self.describe_changes(project, failed=True)
-        changes = [change for change in changes if change.Number <= number]
-        if not changes or changes[-1].Number != number:
-            raise NotFound(f"project {project} has no change {number}")
-        attempts = [changes.pop()]
-        while attempts[0].IsRetry:
-            attempts.insert(0, changes.pop())
-        return attempts
-
-    def make_snapshot_prefix(self, old: Container) -> str:
-        """Return the snapshot name prefix of the change that replaces `old`, or of a new change."""
-        changes = self._changes.get(old.history_key, ())
-        return (find_replacing_change(changes, old.id) or begin_change(changes, "")).Snapshot
-
-    def _is_untouched(self, identifier: str) -> bool:
-        """Return whether a recorded container still exists and is not being updated."""
-        container = self.registry.find(identifier)
-        if container is None or container.succession:
-            return False
-        return not (
-            self._is_being_replaced(container) or self.registry.list_counterparts(container.id)
-        )
-
-    def _is_being_replaced(self, container: Container) -> bool:
-        """Return whether a recorded change has begun to replace a container."""
-        is_updated = container.id in self.claims.users.list_updating()
-        return is_updated and self.find_change(container) is not None
-
-    def is_replaced(self, identifier: str) -> bool:
-        """Return whether the container is gone or retired."""
-        container = self.registry.find(identifier)
-        return container is None or bool(
-            container.succession and container.replacement_state.role == ROLE_RETIRED
-        )
-
-    # --- writing ----------------------------------------------------------------------------------
 
     async def edit(
         self,
@@ -339,7 +210,12 @@ class ProjectHistories(ContainerOperation, kw_only=True):
     def _drop_untouched(
         self, project: str, outgoing: Sequence[Container], *, is_client_done: bool
     ) -> list[ProjectChange]:
-        """Return the stored changes without the containers that they will never replace."""
+        """Return the stored changes without the containers that they will never replace.
+
+        Those are untouched containers that are `outgoing`, or whose change has expired or whose
+        client is done (except in automatic updates). Changes left empty are dropped unless they
+        failed.
+        """
         outgoing_ids = {container.id for container in outgoing}
         since_s = gotime.now_ns() // NANOS - MAX_CHANGE_DURATION_S
         changes: list[ProjectChange] = []
@@ -472,7 +348,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         return left_stopped, since_ns
 
     async def close_container_problems(self, old: Container) -> None:
-        """Close the problems of a container replaced by another version; ignore write errors."""
+        """Mark the stored failures of a replaced container as closed; ignore write errors."""
         async with self._write_lock:
             changes = self._changes.get(old.history_key, ())
             with suppress(SampanError, OSError):  # the changed version also closes them

@@ -1,7 +1,7 @@
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import record, transitions
 from sampan.engine.containers.record import Health, NetworkMembership, RunState
 from sampan.errors import Unsupported
 from sampan.network.model import PublishedPort, SandboxEndpoint
@@ -41,7 +41,9 @@ def test_the_status_is_derived_from_the_run_state():
 
 
 def test_an_exit_deactivates_the_networks_and_counts_restarts():
-    after = record.mark_exited(full(), exit_code=3, now_ns=9, oom_killed=False, restarting=True)
+    after = transitions.mark_exited(
+        full(), exit_code=3, now_ns=9, oom_killed=False, restarting=True
+    )
     assert (after.state.pid, after.state.exit_code, after.state.finished_ns) == (0, 3, 9)
     assert after.networks["bridge"].endpoint is None
     assert after.networks["bridge"].asked == EndpointSettings(Aliases=["a"])
@@ -49,19 +51,23 @@ def test_an_exit_deactivates_the_networks_and_counts_restarts():
 
 
 def test_a_stop_while_an_exit_is_being_stored_wins_over_the_restart_policy():
-    stopped = record.mark_stop_requested(full())
-    after = record.mark_exited(stopped, exit_code=3, now_ns=9, oom_killed=False, restarting=True)
+    stopped = transitions.mark_stop_requested(full())
+    after = transitions.mark_exited(
+        stopped, exit_code=3, now_ns=9, oom_killed=False, restarting=True
+    )
     assert (after.state.status, after.restart_count) == ("exited", 0)
 
 
 def test_a_failed_start_keeps_the_status():
-    after = record.mark_start_failed(container(), error="no", exit_code=127)
+    after = transitions.mark_start_failed(container(), error="no", exit_code=127)
     assert (after.state.status, after.state.error, after.state.exit_code) == ("created", "no", 127)
 
 
 def start(before, *, by_user):
     facts = {"config": before.config, "networks": {}, "ports": (), "sandbox": "", "health": None}
-    return record.mark_started(before, pid=8, now_ns=11, restart_count=2, by_user=by_user, **facts)
+    return transitions.mark_started(
+        before, pid=8, now_ns=11, restart_count=2, by_user=by_user, **facts
+    )
 
 
 def test_a_new_run_resets_the_state_of_the_previous_run():
@@ -72,7 +78,7 @@ def test_a_new_run_resets_the_state_of_the_previous_run():
 
 
 def test_a_stop_requested_during_a_policy_restart_is_retained():
-    before = record.mark_stop_requested(container())
+    before = transitions.mark_stop_requested(container())
     assert start(before, by_user=False).state.manually_stopped
     assert not start(before, by_user=True).state.manually_stopped
 
@@ -85,7 +91,9 @@ def test_every_label_is_an_event_attribute():
 def test_an_exited_container_is_unhealthy_even_if_it_was_never_probed():
     """Programs poll until it isn't "starting" any more."""
     before = container(state=RunState(pid=7, started_ns=1, health=Health()))
-    after = record.mark_exited(before, exit_code=1, now_ns=9, oom_killed=False, restarting=False)
+    after = transitions.mark_exited(
+        before, exit_code=1, now_ns=9, oom_killed=False, restarting=False
+    )
     assert after.state.health == Health(record.HEALTH_UNHEALTHY)
 
 

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.registry import (
     AmbiguousId,
@@ -58,8 +58,8 @@ async def test_a_name_has_one_holder_until_it_is_removed(registry):
 
 async def test_committed_changes_survive_and_unsaved_ones_do_not(registry):
     stored = await added(registry)
-    await registry.update(stored.id, partial(record.set_name, name="new"))
-    await registry.update_in_memory(stored.id, partial(record.set_paused, value=True))
+    await registry.update(stored.id, partial(transitions.set_name, name="new"))
+    await registry.update_in_memory(stored.id, partial(transitions.set_paused, value=True))
     assert registry.get(stored.id).state.paused
     again = await reopen(registry)
     assert again.get(stored.id).name == "new"
@@ -72,9 +72,9 @@ async def test_a_container_about_to_be_removed_is_saved_without_a_sync(registry,
     stored = await added(registry)
     other = await added(registry, "other")
     with registry.skip_fsync(stored.id):
-        await registry.update(stored.id, record.mark_stop_requested)
-        await registry.update(other.id, record.mark_stop_requested)
-    await registry.update(stored.id, partial(record.set_name, name="new"))
+        await registry.update(stored.id, transitions.mark_stop_requested)
+        await registry.update(other.id, transitions.mark_stop_requested)
+    await registry.update(stored.id, partial(transitions.set_name, name="new"))
     again = (await reopen(registry)).get(stored.id)
     assert (again.state.manually_stopped, again.name) == (True, "new")
     assert [call.args[0] for call in unsynced.call_args_list] == [stored.id]
@@ -84,7 +84,7 @@ async def test_concurrent_updates_do_not_lose_each_other(registry):
     stored = await added(registry)
     await asyncio.gather(
         *(registry.update(stored.id, partial(_count, by=1)) for _ in range(20)),
-        registry.update(stored.id, partial(record.set_paused, value=True)),
+        registry.update(stored.id, partial(transitions.set_paused, value=True)),
     )
     assert registry.get(stored.id).restart_count == 20
     assert registry.get(stored.id).state.paused
@@ -98,7 +98,7 @@ async def test_a_removed_container_can_not_be_changed(registry):
     stored = await added(registry)
     await registry.remove(stored.id)
     with pytest.raises(NoSuchContainer):
-        await registry.update(stored.id, record.mark_stop_requested)
+        await registry.update(stored.id, transitions.mark_stop_requested)
     assert (await reopen(registry)).list() == []
 
 

@@ -15,7 +15,7 @@ from functools import partial
 
 from msgspec import Struct, field
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.errors import Conflict, NotFound, Unavailable
@@ -109,7 +109,7 @@ class Freezes:
         self._frozen.add(container.id)
         # Save the flag first, so that the next daemon thaws the container after a crash.
         await self._registry.update_best_effort(
-            container.id, partial(record.set_frozen, value=True)
+            container.id, partial(transitions.set_frozen, value=True)
         )
         try:
             await task.pause(until_disconnect=True)
@@ -145,5 +145,5 @@ class Freezes:
                 await self._tasks[identifier].resume()
             with suppress(NotFound):
                 await self._registry.update_best_effort(
-                    identifier, partial(record.set_frozen, value=False)
+                    identifier, partial(transitions.set_frozen, value=False)
                 )

@@ -10,7 +10,7 @@ import logging
 
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.create.network_plan import (
     drop_reported_mac,
     find_network,
@@ -18,10 +18,11 @@ from sampan.engine.containers.create.network_plan import (
 )
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.operation import ContainerOperation
-from sampan.engine.containers.record import Container, NetworkMembership, with_network
+from sampan.engine.containers.record import Container, NetworkMembership
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.spec.etc_files import EtcFiles
+from sampan.engine.containers.transitions import with_network
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.network.model import (
@@ -180,7 +181,7 @@ class NetworkConnector(ContainerOperation, kw_only=True):
             if network_id:
                 await self.service.record_pending_leave(container.id, network_id)
             updated = await self.registry.update(
-                container.id, lambda current: record.without_network(current, name)
+                container.id, lambda current: transitions.without_network(current, name)
             )
             if network_id:
                 await self.service.leave(container.id, network_id)

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.operation import ContainerOperation
@@ -51,7 +51,7 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
 
         `volumes` also removes its unshared anonymous volumes. The caller holds the lifecycle lock.
         """
-        await self.registry.update_in_memory(container.id, record.mark_removing)
+        await self.registry.update_in_memory(container.id, transitions.mark_removing)
         commit = partial(self.delete_record, container, volumes=volumes)
         is_trashed = await self.trash.retain_container(container, commit)
         self.notify_removed(container)
@@ -65,13 +65,13 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
         is first marked as removing, in memory. `volumes` means that its unshared anonymous volumes
         will be removed.
         """
-        await self.registry.update_in_memory(container.id, record.mark_removing)
+        await self.registry.update_in_memory(container.id, transitions.mark_removing)
         try:
             # Disown first: daemon startup sweeps anonymous volumes whose owner has no record.
             await self.volumes.disown(self._list_retained_volumes(container, volumes=volumes))
             await self.registry.remove(container.id)
         except Exception as error:
-            await self.registry.update_in_memory(container.id, record.mark_dead)
+            await self.registry.update_in_memory(container.id, transitions.mark_dead)
             self.live.notify_removal(
                 container.id, WaitOutcome(container.state.exit_code, str(error))
             )

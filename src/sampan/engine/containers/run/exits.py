@@ -21,7 +21,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from sampan.engine.causes import ENGINE, caused_by
-from sampan.engine.containers import record
+from sampan.engine.containers import record, transitions
 from sampan.engine.containers.io.logs import ContainerLogs
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.operation import ContainerOperation
@@ -143,7 +143,7 @@ class ExitHandler(ContainerOperation, kw_only=True):
         With `in_memory`, nothing is written, and the result is True.
         """
         change = partial(
-            record.mark_exited,
+            transitions.mark_exited,
             exit_code=status.code,
             now_ns=status.exited_ns,
             oom_killed=status.oom_killed,

@@ -19,7 +19,7 @@ from typing import Protocol
 from msgspec import field
 
 from sampan.engine.causes import HEALTH_CHECK, caused_by
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container, HealthResult
@@ -160,7 +160,7 @@ class HealthChecks(ContainerOperation, kw_only=True):
         changed = health.status != previous.status
         store = self.registry.update_best_effort if changed else self.registry.update_in_memory
         try:
-            await store(probed.id, partial(record.with_health, health=health))
+            await store(probed.id, partial(transitions.with_health, health=health))
         except NoSuchContainer:
             return
         if changed:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
@@ -38,11 +38,13 @@ class Pauser(ContainerOperation):
                 raise Conflict(f"container {container.id} is already paused")
             read_privileges().require(PrivilegedFeature.PAUSE)
             task = self.live.get_task(container.id)
-            await self.registry.update(container.id, partial(record.set_paused, value=True))
+            await self.registry.update(container.id, partial(transitions.set_paused, value=True))
             try:
                 await task.pause()
             except BaseException as error:
-                await self.registry.update(container.id, partial(record.set_paused, value=False))
+                await self.registry.update(
+                    container.id, partial(transitions.set_paused, value=False)
+                )
                 if isinstance(error, MonitorGone):  # the container is exiting
                     raise NotRunning(container.id) from error
                 raise
@@ -57,7 +59,7 @@ class Pauser(ContainerOperation):
             if not container.state.paused:
                 raise Conflict(f"container {container.id} is not paused")
             await self.live.get_task(container.id).resume()
-            await self.registry.update(container.id, partial(record.set_paused, value=False))
+            await self.registry.update(container.id, partial(transitions.set_paused, value=False))
         self.publish(container, "unpause")
         if health := container.state.health:  # as with dockerd: Traefik ignores `unpause`
             self.publish(container, f"health_status: {health.status}")

@@ -12,7 +12,7 @@ from functools import partial
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
@@ -101,7 +101,7 @@ class Remover(ContainerOperation, kw_only=True):
         self.stopper.restarts.cancel(container.id)
         with self.registry.skip_fsync(container.id):
             try:
-                await self.registry.update(container.id, record.mark_stop_requested)
+                await self.registry.update(container.id, transitions.mark_stop_requested)
             except NoSuchContainer:
                 return
             await self.stopper.force_kill(container.id)

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.create.names import InvalidName, check_name
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.registry import ContainerNameTaken
@@ -30,7 +30,7 @@ class Renamer(ContainerOperation, kw_only=True):
                 new_name = check_name(name)
                 with self.registry.reserve_name_or_undo(new_name, previous.id):
                     renamed = await self.registry.update(
-                        previous.id, partial(record.set_name, name=new_name)
+                        previous.id, partial(transitions.set_name, name=new_name)
                     )
             except ContainerNameTaken as error:
                 raise Conflict(f"Error when allocating new name: {error.message}") from error

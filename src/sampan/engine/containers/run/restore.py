@@ -20,7 +20,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.run_resources import RunResources
@@ -80,7 +80,7 @@ class Restorer(ContainerOperation, kw_only=True):
         await self._discard_tasks(running)
         for container, _ in starts:  # mark all first, so that each waits for its dependencies
             await self.registry.update_in_memory(
-                container.id, partial(record.mark_restarting, at_boot=True)
+                container.id, partial(transitions.mark_restarting, at_boot=True)
             )
         for container, decision in starts:
             work = self.starter.restart_after(container.id, decision.delay_s)
@@ -177,7 +177,7 @@ class Restorer(ContainerOperation, kw_only=True):
             with suppress(SampanError):  # its monitor has usually done so
                 await task.resume()
             await self.registry.update_best_effort(
-                container.id, partial(record.set_frozen, value=False)
+                container.id, partial(transitions.set_frozen, value=False)
             )
         log.info(fields("container.adopted", id=container.id, pid=task.pid))
         self.starter.supervise(container, task)
@@ -228,7 +228,7 @@ class Restorer(ContainerOperation, kw_only=True):
             return None
         decision = _decide_at_boot(container, was_running=container.state.restarting)
         if container.state.restarting and not decision.restart:
-            await self.registry.update(container.id, record.cancel_restart)
+            await self.registry.update(container.id, transitions.cancel_restart)
         return decision if container.state.started_ns else None
 
     # --- leftovers --------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 
 from sampan.engine.causes import RESTART_POLICY, caused_by
-from sampan.engine.containers import record
+from sampan.engine.containers import transitions
 from sampan.engine.containers.claims.claims import DataNotRestored
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.operation import ContainerOperation
@@ -97,7 +97,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
                 if self.claims.is_superseded(container):
                     raise NotModified(f"container {identifier} is being updated")
                 await self._wait_for_dependencies(container)
-                await self._launch(record.mark_start_requested(container), by_user=True)
+                await self._launch(transitions.mark_start_requested(container), by_user=True)
 
     async def _wait_for_dependencies(self, container: Container) -> None:
         """Wait briefly for the containers that this one needs: clients start them in any order.
@@ -177,7 +177,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
         )
         if decision.restart:
             await self.registry.update_in_memory(
-                identifier, partial(record.mark_restarting, attempts=attempts)
+                identifier, partial(transitions.mark_restarting, attempts=attempts)
             )
         return decision
 
@@ -213,7 +213,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
             with span("start.launch"):
                 pid = await acquired.task.launch()
         change = partial(
-            record.mark_started,
+            transitions.mark_started,
             pid=pid,
             now_ns=acquired.task.started_ns or gotime.now_ns(),
             config=run.config,
@@ -243,7 +243,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
         diagnosis = await self.live.diagnose(
             container, Symptom(SymptomKind.START_FAILED, code, error)
         )
-        change = partial(record.mark_start_failed, error=message, exit_code=code)
+        change = partial(transitions.mark_start_failed, error=message, exit_code=code)
         updated, _ = await self.registry.update_best_effort(container.id, change)
         is_postponed = self._has_pending_dependencies(container.id) or isinstance(
             error, AddressPending

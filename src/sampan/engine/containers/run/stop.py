@@ -14,7 +14,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from sampan.engine.causes import SHUTDOWN, caused_by
-from sampan.engine.containers import record
+from sampan.engine.containers import record, transitions
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, NetworkShare
@@ -64,7 +64,7 @@ class Stopper(ContainerOperation, kw_only=True):
         if not container.state.running:
             raise NotModified(f"container {container.id} is already stopped")
         signum = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
-        await self.registry.update(container.id, record.mark_stop_requested)
+        await self.registry.update(container.id, transitions.mark_stop_requested)
         await self._stop_pid_sharers(container)
         await self._terminate(container.id, signum, self._choose_timeout_s(container, timeout_s))
         self._publish(container.id, "stop")
@@ -81,7 +81,7 @@ class Stopper(ContainerOperation, kw_only=True):
         if not container.state.running:
             raise CannotKill(name_or_id, f"container {container.id} is not running")
         if is_stop_signal(container, signum):
-            await self.registry.update(container.id, record.mark_stop_requested)
+            await self.registry.update(container.id, transitions.mark_stop_requested)
             await self._stop_pid_sharers(container)
         if signum == signal.SIGKILL:
             await self.force_kill(container.id)
@@ -265,7 +265,7 @@ class Stopper(ContainerOperation, kw_only=True):
         async with self.registry.lock(identifier):
             container = self.registry.get(identifier)
             if container.state.restarting:
-                await self.registry.update(identifier, record.cancel_restart)
+                await self.registry.update(identifier, transitions.cancel_restart)
 
     async def _send_signal(self, container: Container, signum: int) -> None:
         """Send a signal and publish `kill`; ignore a process that has just exited."""
@@ -284,7 +284,9 @@ class Stopper(ContainerOperation, kw_only=True):
             await self.live.get_task(container.id).resume()
         except (Conflict, Unavailable):
             return
-        await self.registry.update_in_memory(container.id, partial(record.set_paused, value=False))
+        await self.registry.update_in_memory(
+            container.id, partial(transitions.set_paused, value=False)
+        )
         self._publish(container.id, "unpause")
 
     def _choose_timeout_s(self, container: Container, requested: int | None) -> float | None:
