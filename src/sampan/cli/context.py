@@ -70,7 +70,10 @@ class Context:
         return self.config.get_string("currentContext") or DEFAULT_CONTEXT
 
     def get_endpoint(self) -> EngineAddress:
-        """Return the engine's address. Raises NotFound for a context that doesn't exist."""
+        """Read the current context's engine address.
+
+        Raises NotFound if the context doesn't exist.
+        """
         name = self.context_name
         if name != DEFAULT_CONTEXT:
             from sampan.cli.contexts import read_context

@@ -66,7 +66,7 @@ def choose_tone(timeline: SubjectTimeline) -> str:
 
 
 def list_slots(report: LoadReport) -> range:
-    """Return the start time of each step of the report."""
+    """Return the start time of each step, from `Since` to `Until` inclusive."""
     return range(report.Since, report.Until + 1, report.Step)
 
 

@@ -48,7 +48,7 @@ class DirectoryWatch:
         self._changed.clear()
 
     def _on_ready(self) -> None:
-        """Discard the pending inotify events, and signal that the directory changed."""
+        """Read and discard one batch of inotify events, and signal a change if there was any."""
         try:
             os.read(self._fd, _READ_BYTES)
         except BlockingIOError:

@@ -416,7 +416,7 @@ def _describe_failed_start(container: Container, attributes: Mapping[str, str]) 
 
 
 def _read_health_output(container: Container, attributes: Mapping[str, str]) -> str:
-    """Return a check's output as one line of up to 200 characters; "" with `trash: false`."""
+    """Return the event's `output` as one line of up to 200 characters; "" with `trash: false`."""
     is_private = container.control_labels.get(TRASH) == "false"
     return "" if is_private else sanitize_line(attributes["output"].strip(), 200)
 

@@ -74,7 +74,9 @@ class RawStream(asyncio.Protocol):
     # --- called by the transport ------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """Buffer the input unless it is being discarded; pause reading at MAX_BUFFER_BYTES."""
+        """Buffer the input unless it is being discarded; pause reading at MAX_BUFFER_BYTES. Any
+        input counts as progress of the connection.
+        """
         self._connection.record_progress()
         if self._discarding:
             return

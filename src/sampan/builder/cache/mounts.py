@@ -84,7 +84,10 @@ class CacheMounts:
         self._changed = asyncio.Condition()
 
     def remove_leftovers(self) -> None:
-        """Create the root, and remove caches that a crash left half-created or deleted. Blocks."""
+        """Create the root, and remove caches that are half-created, half-deleted or have no record.
+
+        Blocks.
+        """
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for path in self._root.iterdir():
             if (

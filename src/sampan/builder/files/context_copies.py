@@ -367,7 +367,7 @@ def _touch(path: Path) -> None:
 
 
 def _punch_unused(descriptor: int, files: dict[bytes, CopiedFile], end: int) -> None:
-    """Punch holes in the unreferenced ranges of the spool, up to offset `end`."""
+    """Punch holes in the spool's unreferenced ranges up to offset `end`. Raises OSError."""
     used = [(file.blob.offset, file.entry.size_bytes) for file in files.values() if file.blob]
     position = 0
     for offset, size_bytes in sorted([*used, (end, 0)]):

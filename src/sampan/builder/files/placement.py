@@ -87,7 +87,8 @@ def copy_selected(
 ) -> None:
     """Copy the selected entries into `root`; new directories may be added to `deferred` unfilled.
 
-    Raises CopyFailed, DestinationNotDirectory, and InvalidArgument for bad archives and owners.
+    `deferred` applies only to a single unfiltered source without `--parents`. Raises CopyFailed,
+    DestinationNotDirectory, InvalidArgument for bad archives and owners, and OSError.
     """
     owner = resolve_owner(root, rules.chown) if rules.chown else None
     if len(selected) > 1 or any(

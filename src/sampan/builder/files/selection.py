@@ -180,7 +180,10 @@ def _select_path(tree: FileTree, path: str) -> SelectedSource | None:
 
 
 def _match_parts(tree: FileTree, directory: str, parts: list[str]) -> Iterator[str]:
-    """Yield the matching paths, leaving their symlink components unresolved."""
+    """Yield the paths that match the non-empty pattern `parts`; `**` matches at any depth.
+
+    Symlink components are left unresolved.
+    """
     first = parts[0]
     rest = parts[1:]
     if first == "**":

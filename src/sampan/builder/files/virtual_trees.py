@@ -48,7 +48,7 @@ class JoinedTree:
         return tree.data(inner_entry)
 
     def inode(self, entry: TarEntry) -> Hashable | None:
-        """Return the identity that a file's hard links share, or None if it has none."""
+        """Return the identity that a file's hard links share in its own tree, or None."""
         tree, inner_entry = self._split_entry(entry)
         return tree.inode(inner_entry)
 

@@ -62,7 +62,7 @@ def _make_extra_attributes(build: BuildSection) -> Target:
 
 
 def _merge_x_bake(target: Target, extension: Mapping[str, Any]) -> None:
-    """Merge the fields of `x-bake` into `target`. A list may be a space-separated string.
+    """Merge all fields of `x-bake` into `target`. A list may be a space-separated string.
 
     Lists are appended and scalars replaced; in maps, the target's entries take precedence.
     """

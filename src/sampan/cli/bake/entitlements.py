@@ -85,7 +85,7 @@ def parse_grants(values: Iterable[str]) -> list[Privilege]:
 def list_missing_grants(needed: Iterable[Privilege], granted: Iterable[Privilege]) -> list[str]:
     """Return the `--allow` flags that would grant the needed privileges which aren't granted.
 
-    The flags are sorted. A granted path covers everything below it.
+    The flags are sorted. Names must match exactly, and a granted path covers everything below it.
     """
     grants = list(granted)
     return sorted(

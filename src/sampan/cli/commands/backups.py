@@ -71,6 +71,7 @@ def _normalize_target(text: str) -> str:
 def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
     """Return the backup settings given as flags, and any repository credentials.
 
+    A local repository becomes an absolute path, and included and excluded targets are normalized.
     With --to or --from, storage credentials are copied from environment variables. Raises Exit for
     an unknown repository scheme or an unreadable key.
     """

@@ -45,8 +45,9 @@ DEFAULT_COLUMNS = ("Status", "Name", "For", "Found", "Why")
 def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
     """Check the host's requirements, or run the installation or migration selected by flags.
 
-    --install checks again after it has installed packages. A check returns 0 if an engine can run
-    on this host, otherwise 1.
+    A migration takes precedence over --rootless, and that over --service. --install checks again
+    after it has installed packages. A check returns 0 if an engine can run on this host, otherwise
+    1.
     """
     if flags.get_bool("from-docker") or flags.get_bool("back"):
         return _run_migration(context, flags)

@@ -111,7 +111,10 @@ def _merge_build(base: Any, override: Any, path: KeyPath) -> Any:
 
 
 def _merge_logging(base: Any, override: Any, path: KeyPath) -> Any:
-    """Merge two `logging` sections, unless their drivers differ: then `override` wins."""
+    """Merge two `logging` sections, unless their drivers differ: then `override` wins.
+
+    A null `override` leaves `base` unchanged.
+    """
     if not isinstance(base, dict) or not isinstance(override, dict):
         return base if override is None else override
     drivers = (base.get("driver"), override.get("driver"))

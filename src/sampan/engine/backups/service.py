@@ -91,7 +91,7 @@ class BackupService:
 
         A restore runs regardless, and the same request attaches to it again. Read-only jobs run
         alongside others; any other job raises Conflict if one is running. The first job activates
-        the schedule.
+        the schedule. The job itself validates the request.
         """
         await self._activate()
         if kind == "restore":

@@ -97,7 +97,7 @@ class BuildNetwork:
             return self._step_network
 
     async def close(self) -> None:
-        """Destroy the sandbox, if one was created; shielded from cancellation."""
+        """Destroy the sandbox, if one was created; shielded from cancellation. Call only once."""
         if self._has_sandbox:
             await run_shielded(
                 lambda: self._networks.destroy_sandbox(self._sandbox_id), what="build sandbox"

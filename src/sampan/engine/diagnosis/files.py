@@ -146,7 +146,10 @@ def read_command(
 
 
 def _parse_interpreter(files: ContainerFileReader, first_line: bytes) -> str:
-    """Return the program that a `#!` line names, directly or through `env`; "" if there is none."""
+    """Return the absolute program that a `#!` line names; "" if there is none.
+
+    For an existing `env` with one argument and no options, returns that argument as written.
+    """
     args: list[str] = re.findall(r"[^ \t\n]+", first_line[2:].decode(errors="replace"))
     if not (first_line.startswith(b"#!") and args and args[0].startswith("/")):
         return ""
@@ -187,6 +190,7 @@ def _describe_missing(
 
 
 def _is_empty(directory: str) -> bool:
+    """Return whether a directory has no entries. Raises OSError."""
     with os.scandir(directory) as entries:
         return next(entries, None) is None
 

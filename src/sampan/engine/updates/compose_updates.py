@@ -354,7 +354,8 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     def list_pending(self, project: str, agent: str) -> Mapping[ContainerId, Container]:
         """Return the successors that Compose has yet to start, by the old containers' ids.
 
-        Includes dropped successors, and forgets those whose old container is gone.
+        Only uncancelled updates by the user agent `agent` count. Includes dropped successors, and
+        forgets those whose old container is gone.
         """
         for old_id in [old_id for old_id in self.dropped if old_id not in self.registry]:
             del self.dropped[old_id]

@@ -7,7 +7,7 @@ from sampan.hub.commands import accounts, audit, copies, gc, logins, tag_rules
 
 
 def list_flags(argv: list[str]) -> list[tuple[str, str]]:
-    """Return name and help of the long flags that may follow `sampan hub ARGV`.
+    """Return name and help of all long flags that may follow `sampan hub ARGV`.
 
     An unknown or missing command gives the flags of `sampan hub` itself.
     """

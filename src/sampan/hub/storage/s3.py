@@ -132,7 +132,11 @@ class S3Driver:
 
     @contextmanager
     def open_chunk(self, upload_id: str, start: int) -> Iterator[BinaryIO]:
-        """Stream the upload's chunk at `start`. Raises ObjectStoreFailed, also if it is missing."""
+        """Stream the upload's chunk at `start`.
+
+        Raises ObjectStoreFailed if it is missing or can't be opened; read errors are not
+        translated.
+        """
         with self._translate_errors():
             response = self._client.get_object(
                 Bucket=self._bucket, Key=self._make_chunk_key(upload_id, start)

@@ -121,7 +121,8 @@ async def cancel(call: RegistryCall) -> web.StreamResponse:
 
 
 async def finish(call: RegistryCall) -> web.StreamResponse:
-    """Append the body, verify the query's digest, and commit the blob; respond with 201.
+    """Append the body, verify the query's digest, and commit the blob; respond with 201. Requires
+    push access.
 
     Raises DigestInvalid for a missing or wrong digest. A mismatch, an exceeded quota or a removed
     repository also deletes the upload.

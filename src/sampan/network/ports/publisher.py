@@ -316,7 +316,10 @@ class PortPublisher:
                 self._reservations.release(reservation)
 
     def _delete_udp_flows(self, publication: Publication) -> None:
-        """Drop the tracked UDP flows to the ports, so that the current rules apply."""
+        """Drop the tracked UDP flows to the ports, so that the current rules apply.
+
+        Raises NetlinkError.
+        """
         ports = [
             (reservation.port, ":" in reservation.host_ip)
             for reservation, _ in publication.ports

@@ -69,7 +69,10 @@ def _compute_quota_per_second_us(quota: str, period_us: int) -> int:
 
 
 def _encode_cpuset(text: str) -> bytes:
-    """Encode a list like "0-2,5" as a bit mask, the lowest byte first."""
+    """Encode a list like "0-2,5" as a bit mask, the lowest byte first.
+
+    Raises ValueError if the list is empty or malformed.
+    """
     bits = 0
     for part in text.split(","):
         first, _, last = part.partition("-")

@@ -155,7 +155,8 @@ class TreeWriter:
     def _visit(self, directory: int, name: str, prefix: str) -> tuple[int, str, list[str]] | None:
         """Write one entry, unless it is excluded or has vanished.
 
-        For a directory to descend into, returns its open descriptor, prefix and names.
+        For a directory to descend into, returns its open descriptor, prefix and names in reverse
+        order. Returns None if the `fill` hook has written the directory's contents.
         """
         path = prefix + name
         if self._include is not None and not self._include(path):

@@ -65,7 +65,7 @@ class _CfsslResponse(msgspec.Struct, frozen=True):
 
 
 def check_external_cas(authorities: Sequence[ExternalCA]) -> None:
-    """Raise RpcInvalidArgument unless all external CAs use CFSSL's protocol over HTTPS."""
+    """Raise RpcInvalidArgument unless each CA has an https:// URL and the protocol CFSSL or ""."""
     for authority in authorities:
         if authority.Protocol not in {"", CFSSL}:
             raise RpcInvalidArgument(

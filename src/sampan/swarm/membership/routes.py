@@ -94,7 +94,7 @@ class MembershipRoutes(BaseComponent):
         return EmptyResponse()
 
     async def _join(self, node_id: str, request: ManagerJoinRequest) -> ManagerJoinResponse:
-        """Admit the node as a manager, and return its etcd membership and the store's keys.
+        """Record the authorized node as a manager; return its etcd membership and the store's keys.
 
         Raises StoreModeMismatch for mismatched etcd settings, and Unavailable if a single-member
         etcd must restart first.

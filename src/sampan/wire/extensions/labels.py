@@ -375,7 +375,10 @@ def _strip_value(key: str) -> str:
 
 
 def guess_key(key: str) -> str | None:
-    """Return the known label that a key stands for; "" if no match, None if not Sampan's."""
+    """Return the known label that a key stands for; "" if no match, None if not Sampan's.
+
+    A key with another prefix, such as a misspelled "sampan", needs a closer match.
+    """
     if (normalized := normalize_word(key)) in KNOWN_LABELS:
         return normalized
     parts = normalized.split(".")

@@ -138,7 +138,7 @@ def _pack(source: CopySource, name: str, *, follow: bool) -> Iterator[bytes]:
 
 
 def _stat_container_target(context: Context, container: str, path: str) -> CopyTarget:
-    """Stat a copy's destination in the container, following one symbolic link."""
+    """Return whether a copy's destination exists and is a directory, following one symlink."""
     path_stat = _stat_container_path(context, container, path)
     if path_stat is not None and path_stat.link_target:
         path = _resolve_link(path.rstrip("/"), path_stat.link_target)

@@ -44,7 +44,7 @@ class ReadyStreamSource:
 
 
 def add_frame(data: bytes) -> bytes:
-    """Wrap a terminal's output for a client that expects frames."""
+    """Wrap a terminal's output in one stdout frame, for a client that expects frames."""
     return encode_frame(Stream.STDOUT, data)
 
 

@@ -88,7 +88,8 @@ class ResultSender(StoreUser, kw_only=True):
     async def send(self, published: StoredResult, call: ExportCall) -> dict[str, str]:
         """Send the image to the client as an archive or blobs; return the exporter response.
 
-        Raises OutputNotAccepted if the client's session does not accept the output.
+        The caller reports progress. Raises OutputNotAccepted if the client's session does not
+        accept the output.
         """
         caller = await self.sessions.get(call.session)
         names = list_names(call.exporter)
