@@ -65,7 +65,7 @@ class DataLoss(SampanError):
 
 
 class Internal(SampanError):
-    """A mechanism failed: the runtime, the kernel, the disk (HTTP 500)."""
+    """A subsystem failed: the runtime, the kernel, the disk (HTTP 500)."""
 
 
 class SystemFailed(Internal):

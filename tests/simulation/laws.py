@@ -58,7 +58,7 @@ def _slot(tables: Tables, tasks: list[Task], lost: set[str]) -> list[str]:
         get_rollout(spec.spec.UpdateConfig).order,
         get_rollout(spec.spec.RollbackConfig).order,
     }
-    starts_first = starts_first or any(task.moves for task in tasks)
+    starts_first = starts_first or any(task.is_relocating for task in tasks)
     hands_over = any(has_moving_volumes(task.spec) for task in tasks)  # one gets ready, one runs
     limit = 2 if starts_first or hands_over else 1
     running = [

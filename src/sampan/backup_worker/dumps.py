@@ -132,7 +132,7 @@ def plan_ephemeral_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
         label = user.labels.get(BACKUP_DUMP)
         if not label or not user.is_running or user.labels.get(BACKUP) == "false":
             continue
-        kind = choose_kind(user.labels, auto_remove=user.is_passing)
+        kind = choose_kind(user.labels, auto_remove=user.is_ephemeral)
         if kind is TASK:
             name = user.name.removesuffix(f".{user.labels[TASK_LABEL]}")
             dumps[name] = PlannedDump(user.name, label)

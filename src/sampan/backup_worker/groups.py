@@ -85,9 +85,11 @@ def plan_index(
     index.swarm_services = _list_swarm_services(index.trees, engine)
     if engine_trees := plan_engine_files(engine, on_entry):
         index.groups.append(SavedGroup(name="the engine", trees=engine_trees))
-    directory = engine.server.domains_folder
+    directory = engine.server.domains_dir
     index.server = SavedServer(
-        guards=engine.server.guards, domains_folder=directory, site_files=list_site_files(directory)
+        security_settings=engine.server.security_settings,
+        domains_dir=directory,
+        site_files=list_site_files(directory),
     )
     return index
 

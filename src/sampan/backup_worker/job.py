@@ -70,8 +70,8 @@ class BackupJob:
     def run(self, kind: str) -> JobOutcome:
         """Run the method `_<kind>`; report SampanError and OSError in the returned outcome.
 
-        The outcome's error also lists the recorded problems, and InvalidArgument sets `is_refusal`.
-        Jobs that run exclusively clean up the work directory before and afterwards.
+        The outcome's error also lists the recorded problems, and InvalidArgument sets
+        `is_rejected`. Jobs that run exclusively clean up the work directory before and afterwards.
         """
         failures = []
         hint = ""
@@ -86,7 +86,7 @@ class BackupJob:
                 finally:
                     clean_up_job(self._client, self._work_dir)
         except InvalidArgument as error:
-            return JobOutcome(error=error.message, hint=error.hint, is_refusal=True)
+            return JobOutcome(error=error.message, hint=error.hint, is_rejected=True)
         except (SampanError, OSError) as error:
             failures = [format_error(error)]
             hint = getattr(error, "hint", "")
@@ -192,7 +192,7 @@ class BackupJob:
         if not backups:
             return
         trees = session.read_index(backups[-1]).trees
-        trees = [part for tree in trees if not tree.flaw for part in (tree, *tree.inner)]
+        trees = [part for tree in trees if not tree.error for part in (tree, *tree.nested)]
         self._outcome = JobOutcome(saved=[tree.volume or tree.path for tree in trees])
         for backup in backups:
             if not backup.problem_count:

@@ -45,7 +45,7 @@ def send_content(index: BackupIndex) -> None:
     }
     rows: list[dict[str, object]] = []
     for tree in index.trees:
-        for part in (tree, *tree.inner):
+        for part in (tree, *tree.nested):
             name = part.volume or part.path
             size_bytes = part.size_bytes if index.version > 1 else None
             project_names = sorted({projects.get(user, "") for user in part.users} - {""})

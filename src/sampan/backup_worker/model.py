@@ -47,8 +47,8 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
 
     `stored` is the path in `snapshot`. With `changes`, `snapshot` is `FIRST+SECOND`, which
     intentionally makes earlier releases fail to restore it. `excluded` holds the suffixes of
-    excluded paths, and `patterns` exclude more. `inner` are the nested mounts and project files.
-    The counts and `sign` come from a `TreeScan`. `flaw` says why the tree is incomplete or
+    excluded paths, and `patterns` exclude more. `nested` has the mounts and project files in it.
+    The counts and `signature` come from a `TreeScan`. `error` says why the tree is incomplete or
     inconsistent.
     """
 
@@ -61,16 +61,16 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
     excluded: list[str] = []
     patterns: list[str] = []
     changes: SavedChanges | None = None
-    inner: list["SavedTree"] = []
+    nested: list["SavedTree"] = field(name="inner", default_factory=list)
     entries: int = 0
     size_bytes: int = 0
     disk_bytes: int = 0
     # A signature of all entries' metadata, which detects changes; None if the scan failed.
-    sign: int | None = None
+    signature: int | None = field(name="sign", default=None)
     has_data: bool | None = None
     disk: str = ""  # the mount point of its file system
     # The error that made the tree incomplete or inconsistent, or "".
-    flaw: str = ""
+    error: str = field(name="flaw", default="")
 
     @property
     def title(self) -> str:
@@ -96,13 +96,13 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
     def narrow(self, part: "SavedTree") -> "SavedTree":
         """Point `part` at this tree's snapshot so that it can be restored alone; return `part`.
 
-        The part also inherits this tree's `flaw`, and its `disk` unless the part has one.
+        The part also inherits this tree's `error`, and its `disk` unless the part has one.
         """
         suffix = part.path.removeprefix(self.path)
         part.stored = self.stored + suffix
         part.snapshot = self.snapshot
         part.changes = self.changes
-        part.flaw = self.flaw
+        part.error = self.error
         part.disk = part.disk or self.disk
         return part
 
@@ -130,9 +130,8 @@ class SavedServer(Struct, kw_only=True):
     """The saved engine's security settings, and the file names in its domains directory."""
 
     # The security settings of daemon.json, by key.
-    guards: dict[str, str] = {}
-    # The path of the domains directory.
-    domains_folder: str = ""
+    security_settings: dict[str, str] = field(name="guards", default_factory=dict)
+    domains_dir: str = field(name="domains_folder", default="")
     site_files: list[str] = []
 
 
@@ -208,13 +207,13 @@ def check_format(version: int, backup_id: str) -> None:
 
 
 def select_outermost(trees: list[SavedTree]) -> list[SavedTree]:
-    """Return copies of the top-level trees, each with its nested trees as `inner`."""
+    """Return copies of the top-level trees, with the other trees in their `nested`."""
     outer: list[SavedTree] = []
     for tree in sorted(trees, key=lambda tree: tree.path):
         if parent := next(
             (outer_tree for outer_tree in outer if outer_tree.contains(tree.path)), None
         ):
-            parent.inner.append(tree)
+            parent.nested.append(tree)
         else:
-            outer.append(replace(tree, inner=[]))
+            outer.append(replace(tree, nested=[]))
     return outer

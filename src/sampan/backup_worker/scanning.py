@@ -38,7 +38,7 @@ class TreeScan(Struct):
         tree.entries = self.entries
         tree.size_bytes = self.size_bytes
         tree.disk_bytes = self.disk_bytes
-        tree.sign = self.signature
+        tree.signature = self.signature
         tree.has_data = self.has_data
 
 
@@ -102,7 +102,7 @@ def rescan(
     on_entry: EntryCallback | None = None,
 ) -> bool:
     """Update a tree's counts and signature, and return whether it may have changed."""
-    before = tree.sign
+    before = tree.signature
     scan = scan_tree(
         tree.stored, tree.get_exclusions(tree.stored), check_abort, max_bytes, on_entry
     )

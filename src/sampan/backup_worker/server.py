@@ -103,8 +103,8 @@ def check_security_settings(index: BackupIndex, engine: EngineData) -> None:
 
     Only the values of `ip` are compared; a change that isn't weaker is reported to the client.
     """
-    saved = index.server.guards
-    current = set(engine.server.guards)
+    saved = index.server.security_settings
+    current = set(engine.server.security_settings)
     if current & {"publish-mode", "iptables"}:  # with either, all ports obey the host's firewall
         current |= {"iptables", "ip6tables"}
     missing = [_render_setting(key, saved[key]) for key in saved if key not in current]
@@ -121,7 +121,7 @@ def check_security_settings(index: BackupIndex, engine: EngineData) -> None:
 
 def _check_address(saved: str, engine: EngineData) -> None:
     """Raise Conflict if this engine's `ip` is more widely reachable; report any other change."""
-    current = engine.server.guards["ip"]
+    current = engine.server.security_settings["ip"]
     change = f'the saved engine had "ip": "{saved}", and this one has "ip": "{current}"'
     if _rank_exposure(current) > _rank_exposure(saved):
         raise Conflict(
@@ -153,7 +153,7 @@ def copy_site_files(index: BackupIndex, directory: str) -> None:
     Creates the directory if needed, and reports each copy to the client.
     """
     for name in index.server.site_files:
-        restored = Path(index.server.domains_folder, name)
+        restored = Path(index.server.domains_dir, name)
         target = Path(directory, name)
         if restored.is_file() and not os.path.lexists(target):
             target.parent.mkdir(0o700, parents=True, exist_ok=True)

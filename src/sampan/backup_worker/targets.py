@@ -192,7 +192,7 @@ def _find_path(index: BackupIndex, text: str) -> SavedTarget:
     tree = index.find_tree(path)
     if tree is None:
         raise _make_unknown_error(text)
-    for inner in tree.inner:
+    for inner in tree.nested:
         if inner.path == path:
             return SavedTarget(tree.narrow(inner), [])
     return SavedTarget(tree, _split_path(path.removeprefix(tree.path)))

@@ -11,5 +11,5 @@ from sampan.engine.jobs.store import JobStore
 def make_backups(core: Core, containers: ContainerWiring, results: BackupResults) -> BackupService:
     """Create the backup service, and protect restored containers that await their start."""
     restores = RestoreStore(results, JobStore(core.storage.open_documents("jobs")))
-    containers.lifecycle.remover.sparing_rules.append(restores.is_awaiting_start)
+    containers.lifecycle.remover.prune_exclusions.append(restores.is_awaiting_start)
     return BackupService(results, restores, core.instance.exec_root / "backup.sock")

@@ -12,7 +12,7 @@ from sampan.builder.parallelism import StepSlots
 from sampan.daemon.core import Core
 from sampan.daemon.garbage_collection import choose_cache_limit, collect_cache, trim_cache
 from sampan.daemon.images import ImageWiring
-from sampan.daemon.mechanisms import Mechanisms
+from sampan.daemon.subsystems import Subsystems
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.export.delivery import ResultSender
 from sampan.engine.builds.buildkit.export.exporters import ResultExporter
@@ -53,7 +53,7 @@ class BuildWiring(Struct, frozen=True):
 
 async def make_builds(
     core: Core,
-    mechanisms: Mechanisms,
+    subsystems: Subsystems,
     images: ImageWiring,
     registries: Registries,
     extra_methods: Mapping[str, Handler],
@@ -65,7 +65,7 @@ async def make_builds(
     """
     storage = core.storage
     workers = core.workers
-    executor = _make_executor(core, mechanisms)
+    executor = _make_executor(core, subsystems)
     cache_mounts = CacheMounts(core.instance.data_root / "cache-mounts", workers)
     copies = ContextCopies(core.instance.data_root / "contexts", workers)
     cache = BuildCache(storage.open_documents("buildcache"), storage.images, workers)
@@ -99,34 +99,34 @@ async def make_builds(
             cache_usage,
             core,
             images,
-            mechanisms,
+            subsystems,
             history=history,
             extra_methods=extra_methods,
         ),
     )
 
 
-def _make_executor(core: Core, mechanisms: Mechanisms) -> BuildExecutor:
+def _make_executor(core: Core, subsystems: Subsystems) -> BuildExecutor:
     """Create the executor of build steps, with the configured parallelism limit.
 
     By default two steps per CPU run at once, and a step stops counting after 30 s.
     """
     limit = core.config.builder.max_parallelism
-    is_cgroup_v2 = mechanisms.layout.docker_version == "2"
+    is_cgroup_v2 = subsystems.layout.docker_version == "2"
     cgroupns = core.config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
     return BuildExecutor(
-        networks=mechanisms.network,
+        networks=subsystems.network,
         find_process=make_pid_lookup(core.containers),
-        runtimes=mechanisms.runtimes,
-        host_limits=mechanisms.host_limits,
-        layout=mechanisms.layout,
-        programs=mechanisms.seccomp_programs,
+        runtimes=subsystems.runtimes,
+        host_limits=subsystems.host_limits,
+        layout=subsystems.layout,
+        programs=subsystems.seccomp_programs,
         workers=core.workers,
         root=core.instance.exec_root / "build",
         get_cgroup_path=core.paths.step_cgroup,
         private_cgroupns=cgroupns == "private",
-        userns=mechanisms.remapping.userns,
-        tasks=mechanisms.tasks,
+        userns=subsystems.remapping.userns,
+        tasks=subsystems.tasks,
         slots=StepSlots(limit) if limit else StepSlots(2 * (os.cpu_count() or 1), _MAX_SLOT_HOLD_S),
     )
 
@@ -136,7 +136,7 @@ def _make_routes(
     cache_usage: BuildCacheUsage,
     core: Core,
     images: ImageWiring,
-    mechanisms: Mechanisms,
+    subsystems: Subsystems,
     *,
     history: BuildHistory,
     extra_methods: Mapping[str, Handler],
@@ -153,7 +153,7 @@ def _make_routes(
         files=FilesExporter(builds=builds, sessions=sessions, workers=workers),
         sender=ResultSender(**storage.stores, pusher=images.pusher, sessions=sessions),
     )
-    worker = WorkerDescription(mechanisms.network.list_host_gateways)
+    worker = WorkerDescription(subsystems.network.list_host_gateways)
     bridge = Bridge(
         jobs=BuildJobs(builds, sessions),
         posted_uploads=posted,
@@ -191,8 +191,8 @@ def _make_cache_use(
         events=core.events,
         root=core.instance.data_root,
     )
-    if config.collects:
-        configured_bytes = config.kept_bytes
+    if config.gc_enabled:
+        configured_bytes = config.max_cache_bytes
         max_bytes = (
             choose_cache_limit(core.instance.data_root)
             if configured_bytes is None

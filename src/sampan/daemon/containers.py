@@ -13,7 +13,7 @@ from sampan.daemon.core import Core
 from sampan.daemon.internet.domains import make_domain_targets
 from sampan.daemon.internet.sockets import make_container_sockets
 from sampan.daemon.listeners import list_unix_socket_paths
-from sampan.daemon.mechanisms import Mechanisms, make_dns_settings
+from sampan.daemon.subsystems import Subsystems, make_dns_settings
 from sampan.engine.auto_updates.retained_tags import RetainedTags
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
@@ -98,19 +98,19 @@ class ContainerWiring:
     """Builds the container operations in dependency order."""
 
     def __init__(
-        self, core: Core, mechanisms: Mechanisms, pull: Callable[[Reference], Awaitable[None]]
+        self, core: Core, subsystems: Subsystems, pull: Callable[[Reference], Awaitable[None]]
     ) -> None:
         """Create all operations but the lazy ones. `pull` pulls with the engine's own logins."""
         self._core = core
-        self._mechanisms = mechanisms
+        self._subsystems = subsystems
         self._shared = core.shared
         self._attach_hub = AttachHub()
-        self._execs = Execs(**self._shared, host_limits=mechanisms.host_limits)
+        self._execs = Execs(**self._shared, host_limits=subsystems.host_limits)
         self.health = HealthChecks(
             **self._shared, execs=self._execs, get_actions=lambda: self.stopper
         )
         self._updater = Updater(
-            **self._shared, layout=mechanisms.layout, host_limits=mechanisms.host_limits
+            **self._shared, layout=subsystems.layout, host_limits=subsystems.host_limits
         )
         self._features = self._make_features(pull)
         self._make_resources()
@@ -121,7 +121,7 @@ class ContainerWiring:
             rootfs=self.rootfs,
             images=core.storage.images,
             exec_ids=self._execs.list_running_ids,
-            apparmor_supported=mechanisms.host_limits.apparmor,
+            apparmor_supported=subsystems.host_limits.apparmor,
             features=self._features,
         )
         sizes = self._inspector.measure_sizes
@@ -130,7 +130,7 @@ class ContainerWiring:
         )
         self.connections = NetworkConnector(
             **self._shared,
-            service=mechanisms.network,
+            service=subsystems.network,
             networking=self._networking,
             files=self._etc_files,
         )
@@ -151,15 +151,15 @@ class ContainerWiring:
         credentials = CredentialChanges(
             histories=self.replacer.histories,
             trash=self._core.trash,
-            volumes=self._mechanisms.volume_store,
+            volumes=self._subsystems.volume_store,
             workers=self._shared["workers"],
         )
         return Diagnoser(
             **self._shared,
             rootfs=self.rootfs,
             images=self._core.storage.images,
-            volumes=self._mechanisms.volume_store,
-            remapping=self._mechanisms.remapping,
+            volumes=self._subsystems.volume_store,
+            remapping=self._subsystems.remapping,
             credentials=credentials,
         )
 
@@ -189,7 +189,7 @@ class ContainerWiring:
 
         shared = self._shared
         operations = self.lifecycle
-        data = UpdateData(**shared, store=self._mechanisms.volume_store)
+        data = UpdateData(**shared, store=self._subsystems.volume_store)
         histories = ProjectHistories(
             **shared,
             documents=self._core.storage.open_documents(DOCUMENT_KIND),
@@ -239,7 +239,7 @@ class ContainerWiring:
 
     def reconfigure(self, config: DaemonConfig) -> None:
         """Apply the reloaded container defaults. Raises InvalidArgument for a bad profile."""
-        self.lifecycle.creator.defaults = _read_defaults(config, self._mechanisms)
+        self.lifecycle.creator.defaults = _read_defaults(config, self._subsystems)
         self.stopper.timeout_s = config.default_stop_timeout
 
     def _make_features(self, pull: Callable[[Reference], Awaitable[None]]) -> Features:
@@ -254,7 +254,7 @@ class ContainerWiring:
             full=list_unix_socket_paths(core.config.hosts),
             background=core.background,
         )
-        self.sockets = make_container_sockets(core, listeners, self._mechanisms.remapping)
+        self.sockets = make_container_sockets(core, listeners, self._subsystems.remapping)
         self.retained_tags = RetainedTags(
             **self._shared,
             documents=core.storage.open_documents("update-tags"),
@@ -262,17 +262,17 @@ class ContainerWiring:
             pull=pull,
         )
         self._gate = UpdateGate(
-            **self._shared, find_sandbox=self._mechanisms.network.get_sandbox_path
+            **self._shared, find_sandbox=self._subsystems.network.get_sandbox_path
         )
         return self.retained_tags, self.sockets, make_domain_targets(core), self._gate
 
     def _make_resources(self) -> None:
         """Make the providers of a container's mounts, network and files."""
         core = self._core
-        mechanisms = self._mechanisms
-        remapping = self._mechanisms.remapping
+        subsystems = self._subsystems
+        remapping = self._subsystems.remapping
         self.idmapped_volumes = IdMappedVolumes(
-            store=mechanisms.volume_store, temp_dir=core.paths.rootfs_mounts
+            store=subsystems.volume_store, temp_dir=core.paths.rootfs_mounts
         )
         self.rootfs = RootFilesystems(
             **self._shared,
@@ -288,7 +288,7 @@ class ContainerWiring:
             remapping=remapping,
         )
         self._networking = Networking(
-            **self._shared, service=mechanisms.network, remapping=remapping, features=self._features
+            **self._shared, service=subsystems.network, remapping=remapping, features=self._features
         )
         self._etc_files = EtcFiles(paths=core.paths, names=make_dns_settings(core.config))
 
@@ -297,29 +297,29 @@ class ContainerWiring:
         container = self._core.containers.find(identifier)
         return (
             container is not None
-            and self._mechanisms.remapping.get_userns(container.host) is not None
+            and self._subsystems.remapping.get_userns(container.host) is not None
         )
 
     def _make_lifecycle(self) -> None:
         """Create the operations that start, stop, remove and restore containers."""
         core = self._core
-        mechanisms = self._mechanisms
+        subsystems = self._subsystems
         shared = self._shared
         rootfs = self.rootfs
         restarts = RestartManager()
         resources = RunResources(
             rootfs=rootfs,
             images=self._image_mounts,
-            volumes=VolumeMounts(**shared, store=mechanisms.volume_store),
+            volumes=VolumeMounts(**shared, store=subsystems.volume_store),
             networking=self._networking,
-            shm=SharedMemory(**shared, remapping=mechanisms.remapping),
+            shm=SharedMemory(**shared, remapping=subsystems.remapping),
             features=self._features,
-            tasks=mechanisms.tasks,
-            task_files=TaskSpecBuilder(paths=core.paths, runtimes=mechanisms.runtimes),
+            tasks=subsystems.tasks,
+            task_files=TaskSpecBuilder(paths=core.paths, runtimes=subsystems.runtimes),
         )
-        trash = ContainerTrashAdapter(**shared, trash=core.trash, volumes=mechanisms.volumes)
+        trash = ContainerTrashAdapter(**shared, trash=core.trash, volumes=subsystems.volumes)
         deleter = ContainerDeleter(
-            **shared, hub=self._attach_hub, rootfs=rootfs, volumes=mechanisms.volumes, trash=trash
+            **shared, hub=self._attach_hub, rootfs=rootfs, volumes=subsystems.volumes, trash=trash
         )
         logs = ContainerLogs(**shared, journal=JournalReader())
         exits = ExitHandler(
@@ -349,34 +349,34 @@ class ContainerWiring:
             stopper=stopper,
             remover=Remover(**shared, stopper=stopper, deleter=deleter),
             logs=logs,
-            stats=Stats(**shared, layout=mechanisms.layout),
+            stats=Stats(**shared, layout=subsystems.layout),
         )
         self.restorer = Restorer(
             **shared,
             starter=starter,
             resources=resources,
-            volumes=mechanisms.volume_store,
+            volumes=subsystems.volume_store,
             updater=self._updater,
         )
 
     def _make_bundles(self) -> BundleWriter:
         """Create the writer of containers' OCI bundles."""
         core = self._core
-        mechanisms = self._mechanisms
+        subsystems = self._subsystems
         ulimits = core.config.default_ulimits.items()
         return BundleWriter(
             **self._shared,
             networking=self._networking,
             files=self._etc_files,
-            host_limits=mechanisms.host_limits,
+            host_limits=subsystems.host_limits,
             seccomp=SeccompResolver(
-                host_limits=mechanisms.host_limits, programs=mechanisms.seccomp_programs
+                host_limits=subsystems.host_limits, programs=subsystems.seccomp_programs
             ),
-            init_path=mechanisms.init_path,
+            init_path=subsystems.init_path,
             default_ulimits=tuple(
                 Ulimit(Name=name, Soft=soft, Hard=hard) for name, (soft, hard) in ulimits
             ),
-            remapping=mechanisms.remapping,
+            remapping=subsystems.remapping,
             volumes=self.idmapped_volumes,
             additions=self.additions,
         )
@@ -386,7 +386,7 @@ class ContainerWiring:
         """Return the source of spec additions: runtimes, CDI, time namespaces if available."""
         config = self._core.config
         return SpecAdditions(
-            runtimes=self._mechanisms.runtimes,
+            runtimes=self._subsystems.runtimes,
             cdi_directories=config.cdi_directories,
             time_namespaces=config.features.get("time-namespaces", True)
             and Path("/proc/self/ns/time").exists(),
@@ -394,13 +394,13 @@ class ContainerWiring:
 
     def _make_creator(self) -> Creator:
         core = self._core
-        mechanisms = self._mechanisms
+        subsystems = self._subsystems
         return Creator(
             **self._shared,
             images=core.storage.images,
             rootfs=self.rootfs,
             image_mounts=self._image_mounts,
-            volumes=mechanisms.volumes,
+            volumes=subsystems.volumes,
             networking=self._networking,
             host_binds=HostBinds(
                 data_root=core.instance.data_root,
@@ -408,12 +408,12 @@ class ContainerWiring:
                 socket=next(iter(self.sockets.listeners.full_sockets), None),
             ),
             features=self._features,
-            host_limits=mechanisms.host_limits,
-            runtimes=mechanisms.runtimes,
-            defaults=_read_defaults(core.config, mechanisms),
+            host_limits=subsystems.host_limits,
+            runtimes=subsystems.runtimes,
+            defaults=_read_defaults(core.config, subsystems),
             hostname=socket.gethostname(),
-            warm_up=mechanisms.tasks.warm_up,
-            remapping=mechanisms.remapping,
+            warm_up=subsystems.tasks.prepare_cgroup_migration,
+            remapping=subsystems.remapping,
         )
 
     def make_routes(self) -> list[EngineRoute]:
@@ -431,7 +431,7 @@ class ContainerWiring:
             waiter=waiter,
             renamer=Renamer(**shared, networking=self._networking),
         )
-        top = Top(**shared, layout=self._mechanisms.layout)
+        top = Top(**shared, layout=self._subsystems.layout)
         inspection = InspectionRouter(
             lister=self.lister, inspector=self._inspector, processes=top, sampler=operations.stats
         )
@@ -451,17 +451,17 @@ class ContainerWiring:
         ]
 
 
-def _read_defaults(config: DaemonConfig, mechanisms: Mechanisms) -> Defaults:
+def _read_defaults(config: DaemonConfig, subsystems: Subsystems) -> Defaults:
     """Return the settings that containers get unless they override them.
 
     The cgroup namespace is private by default only on cgroup v2; on v1, privileged containers get
     the host's. Raises InvalidArgument for a bad seccomp profile.
     """
     defaults = runtime_defaults()
-    is_cgroup_v2 = mechanisms.layout.docker_version == "2"
+    is_cgroup_v2 = subsystems.layout.docker_version == "2"
     cgroupns = config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
     return Defaults(
-        runtime=mechanisms.runtimes.default,
+        runtime=subsystems.runtimes.default,
         log_driver=config.log_driver,
         log_options=config.log_opts,
         cgroupns_mode=cgroupns,

@@ -17,7 +17,7 @@ from sampan.daemon.images import ImageWiring, make_registry_settings
 from sampan.daemon.internet.domains import DomainWiring
 from sampan.daemon.internet.firewall import register_firewall_adviser
 from sampan.daemon.jobs import JobAccess, start_jobs
-from sampan.daemon.mechanisms import Mechanisms
+from sampan.daemon.subsystems import Subsystems
 from sampan.daemon.swarm_backend import LazySwarm
 from sampan.daemon.updates.auto_updates import UpdateWiring
 from sampan.daemon.updates.deploys import make_deploy_routes, start_deploys
@@ -86,7 +86,7 @@ class LazyComponents(Struct, frozen=True):
 
 
 async def make_lazy_components(
-    core: Core, mechanisms: Mechanisms, containers: ContainerWiring, swarm: LazySwarm
+    core: Core, subsystems: Subsystems, containers: ContainerWiring, swarm: LazySwarm
 ) -> LazyComponents:
     """Create and start the lazily loaded components, and collect their routes.
 
@@ -98,9 +98,9 @@ async def make_lazy_components(
     images = ImageWiring(core, registries)
     await containers.definitions.correct_labels()
     jobs = await start_jobs(core, containers.lifecycle)
-    builds = await make_builds(core, mechanisms, images, registries, jobs.handlers)
-    files = _make_file_router(core, mechanisms, containers, images.committer)
-    copier = await _start_copier(core, mechanisms, images)
+    builds = await make_builds(core, subsystems, images, registries, jobs.handlers)
+    files = _make_file_router(core, subsystems, containers, images.committer)
+    copier = await _start_copier(core, subsystems, images)
     deploys = await start_deploys(core, containers, copier, files.archives, jobs)
     updates = UpdateWiring(core, containers, images, registries, deploys)
     await updates.start()
@@ -108,15 +108,15 @@ async def make_lazy_components(
     results = BackupResults(**core.shared, directory=core.instance.data_root / "backup")
     backups = make_backups(core, containers, results)
     domains = DomainWiring(core)
-    coverage = _make_coverage(core, mechanisms, results, stored_jobs, domains)
-    pauses = BackupPauses(**core.shared, volumes=mechanisms.volumes)
+    coverage = _make_coverage(core, subsystems, results, stored_jobs, domains)
+    pauses = BackupPauses(**core.shared, volumes=subsystems.volumes)
     await pauses.unpause_legacy_journal(results.directory / "paused.json")
     register_firewall_adviser(core)
-    recorder = _start_recorder(core, mechanisms, containers, coverage)
+    recorder = _start_recorder(core, subsystems, containers, coverage)
     _watch_swarm(core, swarm, recorder.recorder)
-    networks = _make_networks(core, mechanisms, swarm)
+    networks = _make_networks(core, subsystems, swarm)
     definitions = _make_definitions(
-        core, mechanisms, containers, networks, stored_jobs=stored_jobs, jobs=jobs, updates=updates
+        core, subsystems, containers, networks, stored_jobs=stored_jobs, jobs=jobs, updates=updates
     )
     routes = [
         *make_backup_routes(backups, coverage, pauses),
@@ -127,15 +127,15 @@ async def make_lazy_components(
         *_start_debugger(core, containers),
         *files.routes(),
         *DiskUsageRouter(
-            usage=_make_disk_usage(core, mechanisms, containers, images, builds)
+            usage=_make_disk_usage(core, subsystems, containers, images, builds)
         ).routes(),
         *make_login_routes(RegistryLogins(registries=registries)),
-        *make_volume_routes(mechanisms.volumes, swarm),
+        *make_volume_routes(subsystems.volumes, swarm),
         *make_copy_routes(copier),
         *make_deploy_routes(deploys),
         *updates.make_routes(),
         *await _start_trash(
-            core, networks, mechanisms, images, containers, swarm=swarm, recorder=recorder.recorder
+            core, networks, subsystems, images, containers, swarm=swarm, recorder=recorder.recorder
         ),
         *_make_cluster_routes(swarm, networks, containers),
         *domains.make_routes(),
@@ -148,7 +148,7 @@ async def make_lazy_components(
 
 def _make_definitions(
     core: Core,
-    mechanisms: Mechanisms,
+    subsystems: Subsystems,
     containers: ContainerWiring,
     networks: LocalNetworks,
     *,
@@ -158,7 +158,7 @@ def _make_definitions(
 ) -> DefinitionService:
     return DefinitionService(
         containers=containers.definitions,
-        volumes=mechanisms.volumes,
+        volumes=subsystems.volumes,
         networks=networks,
         jobs=stored_jobs,
         create_job=jobs.restore,
@@ -196,10 +196,10 @@ def _watch_swarm(core: Core, swarm: LazySwarm, recorder: Recorder) -> None:
     )
 
 
-def _make_networks(core: Core, mechanisms: Mechanisms, swarm: LazySwarm) -> LocalNetworks:
+def _make_networks(core: Core, subsystems: Subsystems, swarm: LazySwarm) -> LocalNetworks:
     jobs = JobStore(core.storage.open_documents("jobs"))
     return LocalNetworks(
-        service=mechanisms.network,
+        service=subsystems.network,
         containers=core.containers,
         events=core.events,
         trash=core.trash,
@@ -210,7 +210,7 @@ def _make_networks(core: Core, mechanisms: Mechanisms, swarm: LazySwarm) -> Loca
 
 def _make_coverage(
     core: Core,
-    mechanisms: Mechanisms,
+    subsystems: Subsystems,
     results: BackupResults,
     jobs: JobStore,
     domains: DomainWiring,
@@ -219,7 +219,7 @@ def _make_coverage(
     security_settings = _list_security_settings(core.config)
     coverage = BackupCoverage(
         results=results,
-        volumes=mechanisms.volumes,
+        volumes=subsystems.volumes,
         jobs=jobs,
         describe_server=lambda: ServerSetup(
             str(core.config.config_file), domains.directory, security_settings
@@ -255,7 +255,7 @@ def _list_security_settings(config: DaemonConfig) -> dict[str, str]:
 
 
 def _start_recorder(
-    core: Core, mechanisms: Mechanisms, containers: ContainerWiring, backups: BackupCoverage
+    core: Core, subsystems: Subsystems, containers: ContainerWiring, backups: BackupCoverage
 ) -> RecorderRouter:
     """Start the recorder in the background, and return its router."""
 
@@ -265,7 +265,7 @@ def _start_recorder(
     recorder = Recorder(
         **core.shared,
         settings=parse_recorder_settings(core.config.recorder),
-        layout=mechanisms.layout,
+        layout=subsystems.layout,
         logs=containers.lifecycle.logs,
         trash=core.trash,
         histories=containers.replacer.histories,
@@ -284,11 +284,11 @@ def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
     ]
 
 
-async def _start_copier(core: Core, mechanisms: Mechanisms, images: ImageWiring) -> VolumeCopier:
+async def _start_copier(core: Core, subsystems: Subsystems, images: ImageWiring) -> VolumeCopier:
     """Return the volume copier, after unpausing what an earlier daemon paused for a copy."""
     copier = VolumeCopier(
         **core.shared,
-        volumes=mechanisms.volumes,
+        volumes=subsystems.volumes,
         pauser=Pauser(**core.shared),
         paused=core.storage.open_documents("paused-for-copy"),
         sweeper=images.sweeper,
@@ -300,7 +300,7 @@ async def _start_copier(core: Core, mechanisms: Mechanisms, images: ImageWiring)
 async def _start_trash(
     core: Core,
     networks: LocalNetworks,
-    mechanisms: Mechanisms,
+    subsystems: Subsystems,
     images: ImageWiring,
     containers: ContainerWiring,
     *,
@@ -312,11 +312,11 @@ async def _start_trash(
     operations = TrashService(
         **core.shared,
         trash=core.trash,
-        volumes=mechanisms.volumes,
+        volumes=subsystems.volumes,
         networks=networks,
         list_all_networks=swarm.wrap_networks(networks).list,
         name_conflicts=NameConflictResolver(
-            **core.shared, trash=core.trash, volumes=mechanisms.volumes, remover=remover
+            **core.shared, trash=core.trash, volumes=subsystems.volumes, remover=remover
         ),
         sweeper=images.sweeper,
         scrub=core.storage.database.scrub,
@@ -326,14 +326,14 @@ async def _start_trash(
     core.background.spawn(images.sweeper.enforce_limits(), what="limits of the trash")
     core.background.spawn(images.sweeper.watch_free_space(), what="room on the disk")
     preview = PrunePreview(
-        containers=remover, networks=networks, volumes=mechanisms.volumes, images=images.pruner
+        containers=remover, networks=networks, volumes=subsystems.volumes, images=images.pruner
     )
     return make_trash_routes(operations, preview, recorder.delete_logs)
 
 
 def _make_disk_usage(
     core: Core,
-    mechanisms: Mechanisms,
+    subsystems: Subsystems,
     containers: ContainerWiring,
     images: ImageWiring,
     builds: BuildWiring,
@@ -342,7 +342,7 @@ def _make_disk_usage(
         **core.storage.stores,
         containers=containers.lister,
         listing=images.listing,
-        volumes=mechanisms.volumes,
+        volumes=subsystems.volumes,
         cache=builds.cache,
         exclusions=images.pruner.exclusions,
         bind_snapshots_dir=core.instance.volumes / BINDS_DIRECTORY,
@@ -365,12 +365,12 @@ def _start_debugger(core: Core, containers: ContainerWiring) -> list[EngineRoute
 
 
 def _make_file_router(
-    core: Core, mechanisms: Mechanisms, containers: ContainerWiring, committer: ImageFromContainer
+    core: Core, subsystems: Subsystems, containers: ContainerWiring, committer: ImageFromContainer
 ) -> ContainerFilesRouter:
     """Return the router of `cp`, `diff`, `export` and `commit`."""
     shared = core.shared
     rootfs = containers.rootfs
-    remapping = mechanisms.remapping
+    remapping = subsystems.remapping
     views = RootViews(
         **shared, rootfs=rootfs, remapping=remapping, volumes=containers.idmapped_volumes
     )

@@ -112,7 +112,7 @@ def _validate(config: DaemonConfig) -> int:
 
     Checks SELinux, TLS, the runtimes and userns-remap. Prints "configuration OK" or the error.
     """
-    from sampan.daemon.mechanisms import find_runtimes  # imports most of the engine
+    from sampan.daemon.subsystems import find_runtimes  # imports most of the engine
     from sampan.runtime import subids
 
     try:

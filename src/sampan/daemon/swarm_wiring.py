@@ -12,7 +12,7 @@ from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.instance import Instance
-from sampan.daemon.mechanisms import Mechanisms
+from sampan.daemon.subsystems import Subsystems
 from sampan.daemon.swarm_networks import AllNetworks
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.images import SharedImages
@@ -41,17 +41,17 @@ class SwarmWiring:
     def __init__(
         self,
         core: Core,
-        mechanisms: Mechanisms,
+        subsystems: Subsystems,
         images: ImageWiring,
         containers: ContainerWiring,
         system: SystemInfo,
     ) -> None:
         instance = core.instance
-        userns = mechanisms.remapping.userns
+        userns = subsystems.remapping.userns
         files = MembershipFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
         self.moving = MovingVolumes(
-            copies=VolumeCopyStore(instance.volumes, mechanisms.volume_store),
-            volumes=mechanisms.volume_store,
+            copies=VolumeCopyStore(instance.volumes, subsystems.volume_store),
+            volumes=subsystems.volume_store,
             users=core.claims.users,
             events=core.events,
             workers=core.workers,
@@ -67,7 +67,7 @@ class SwarmWiring:
                 images.loader,
                 core.workers,
             ),
-            network=mechanisms.network,
+            network=subsystems.network,
             connections=containers.connections,
             events=core.events,
             files=PayloadFiles(instance.exec_root / "payloads", userns.ids if userns else None),

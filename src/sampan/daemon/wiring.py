@@ -2,7 +2,7 @@
 
 Components start in dependency order and stop in reverse; each registers its cleanup right after it
 starts. `Daemon` is entered once per process. The graph itself is defined in sibling modules: core,
-mechanisms, containers, images, building.
+subsystems, containers, images, building.
 """
 
 import asyncio
@@ -27,11 +27,11 @@ from sampan.daemon.host_shutdown import is_host_shutting_down
 from sampan.daemon.instance import Instance
 from sampan.daemon.internet.sockets import open_sockets, serve_sockets
 from sampan.daemon.listeners import open_tcp
-from sampan.daemon.mechanisms import (
-    Mechanisms,
+from sampan.daemon.subsystems import (
+    Subsystems,
     find_runtimes,
     list_configured_runtimes,
-    start_mechanisms,
+    start_subsystems,
 )
 from sampan.daemon.swarm_backend import LazySwarm
 from sampan.engine.containers.run.rename import Renamer
@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from sampan.server.metrics import EngineMetrics
 
     LazyComponentsFactory = Callable[
-        [Core, Mechanisms, ContainerWiring, LazySwarm], Awaitable[LazyComponents]
+        [Core, Subsystems, ContainerWiring, LazySwarm], Awaitable[LazyComponents]
     ]
 
 log = logging.getLogger(__name__)
@@ -119,15 +119,15 @@ class Daemon:
             uses_systemd_cgroups=self._cgroup_driver.name == SYSTEMD,
         )
         stack.push_async_callback(self._close_lazy_components)
-        mechanisms = await start_mechanisms(core, stack)
+        subsystems = await start_subsystems(core, stack)
         stack.push_async_callback(core.background.aclose)
 
-        containers = ContainerWiring(core, mechanisms, self._pull)
+        containers = ContainerWiring(core, subsystems, self._pull)
         host_sockets = await open_sockets(core, containers.sockets)
         await _block_unrestored(core)
         await containers.restore()
         self._core = core
-        self._mechanisms = mechanisms
+        self._subsystems = subsystems
         self._containers = containers
         stack.push_async_callback(self._stop_containers)
         self._swarm = LazySwarm(
@@ -167,7 +167,7 @@ class Daemon:
         return SystemRouter(
             system=self._system,
             buildkit=self._config.features.get("buildkit", True),
-            on_client=self._mechanisms.tasks.warm_up,
+            on_client=self._subsystems.tasks.prepare_cgroup_migration,
             list_devices=lambda: self._core.workers.run(self._containers.additions.list_devices),
         )
 
@@ -176,7 +176,7 @@ class Daemon:
         if self._lazy is not None:
             return
         make_lazy = await self._core.workers.run(_import_lazy_wiring)
-        dependencies = self._mechanisms, self._containers, self._swarm
+        dependencies = self._subsystems, self._containers, self._swarm
         self._lazy = await make_lazy(self._core, *dependencies)
         self._archive.set_result(self._lazy.recorder.read_events)
         self._lazy.reconfigure(self._config)  # it may have been reloaded meanwhile
@@ -226,7 +226,7 @@ class Daemon:
 
         assert self._lazy is not None  # only lazy components request the swarm
         return SwarmWiring(
-            self._core, self._mechanisms, self._lazy.images, self._containers, self._system
+            self._core, self._subsystems, self._lazy.images, self._containers, self._system
         )
 
     async def _start_metrics(
@@ -261,20 +261,20 @@ class Daemon:
         """Collect the engine's details for /info, creating its id file if missing. Blocks."""
         config = self._config
         instance = self._instance
-        runtimes = self._mechanisms.runtimes
-        userns = self._mechanisms.remapping.userns
+        runtimes = self._subsystems.runtimes
+        userns = self._subsystems.remapping.userns
         by_name = runtimes.list()
         default = by_name[runtimes.default]
         return EngineProperties(
             engine_id=ensure_engine_id(instance.engine_id_file),
             data_root=instance.data_root,
-            cgroup_version=self._mechanisms.layout.docker_version,
+            cgroup_version=self._subsystems.layout.docker_version,
             cgroup_driver=self._cgroup_driver.name,
             backing_filesystem=find_backing_filesystem(
                 Path("/proc/self/mountinfo").read_text(), instance.data_root
             ),
             debug=config.debug,
-            apparmor=self._mechanisms.host_limits.apparmor,
+            apparmor=self._subsystems.host_limits.apparmor,
             logging_driver=config.log_driver,
             log_drivers=tuple(sorted(log_drivers.DRIVERS)),
             volume_drivers=tuple(Volumes.list_drivers()),
@@ -285,7 +285,7 @@ class Daemon:
             component_versions={default.name: read_version(default.path)},
             commit=build_info.read_commit(),
             build_time=build_info.read_build_time(),
-            init_binary=Path(self._mechanisms.init_path).name,
+            init_binary=Path(self._subsystems.init_path).name,
             labels=config.labels,
             cdi_spec_dirs=config.cdi_directories,
             generic_resources=config.node_generic_resources,
@@ -294,12 +294,12 @@ class Daemon:
             address_pools=config.default_address_pools,
             warnings=(
                 *filter(None, [runtimes.fallback_notice, self._cgroup_driver.warning]),
-                *self._mechanisms.network.warnings,
-                *list_info_warnings(self._mechanisms.host_limits.unsupported),
+                *self._subsystems.network.warnings,
+                *list_info_warnings(self._subsystems.host_limits.unsupported),
                 *tls.list_warnings(config),
                 *(subids.list_warnings(userns.ids) if userns else ()),
             ),
-            unsupported_limits=self._mechanisms.host_limits.unsupported,
+            unsupported_limits=self._subsystems.host_limits.unsupported,
             experimental=config.experimental,
             live_restore=config.live_restore,
             security_options=_list_security_options(config, remapped=userns is not None),
@@ -318,7 +318,7 @@ class Daemon:
         live = {
             setting.field: getattr(config, setting.field) for setting in changed if setting.live
         }
-        self._mechanisms.runtimes.configure(
+        self._subsystems.runtimes.configure(
             list_configured_runtimes(config), config.default_runtime
         )
         self._config = replace(self._config, **live)

@@ -176,10 +176,10 @@ class Volumes(BaseComponent, kw_only=True):
             "volume", "rename", new_name, {"driver": volume.driver, "oldName": name}
         )
 
-    async def disown(self, names: Sequence[str]) -> None:
+    async def clear_owner(self, names: Sequence[str]) -> None:
         """Let anonymous volumes outlive the container that they were created for."""
         if names:
-            await self.workers.run(self.store.disown, names)
+            await self.workers.run(self.store.clear_owner, names)
 
     async def list_prunable(
         self, filters: Filters, ignored_users: AbstractSet[str] = frozenset()

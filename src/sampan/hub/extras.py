@@ -47,7 +47,7 @@ class HubExtras:
             database, registry_services.storage, reports_path=config.known_faults, root=config.root
         )
         self._replication = make_replication_runner(config, database, auth.signer)
-        codes = TwoFactorCodes(providers.sealer)
+        codes = TwoFactorCodes(providers.cipher)
         self.services = HubServices(
             database=database,
             workers=auth.workers,

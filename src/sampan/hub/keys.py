@@ -10,7 +10,7 @@ from sqlalchemy import Column, Connection, String, Table, select
 
 from sampan.errors import Conflict
 from sampan.hub.accounts.signing import KEY_FILE
-from sampan.hub.automation import sealing
+from sampan.hub.automation import encryption
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import metadata
@@ -33,7 +33,7 @@ def check_keys(database: HubDatabase, root: Path) -> None:
     """
 
     def record_or_compare(connection: Connection) -> None:
-        for name in (KEY_FILE, sealing.KEY_FILE):
+        for name in (KEY_FILE, encryption.KEY_FILE):
             fingerprint = sha256((root / name).read_bytes().strip()).hexdigest()
             statement = get_dialect_insert(connection)(hub_keys).values(
                 name=name, fingerprint=fingerprint

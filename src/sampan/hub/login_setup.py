@@ -9,7 +9,7 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts.login_tables import LDAP, OIDC
 from sampan.hub.accounts.users import Account
-from sampan.hub.automation.sealing import load_sealer
+from sampan.hub.automation.encryption import load_cipher
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.messages import EmailComposer, Mailer
@@ -17,7 +17,7 @@ from sampan.hub.sso import identities
 from sampan.hub.sso.identities import AdmissionRules
 from sampan.hub.sso.ldap_login import LdapAuthenticator
 from sampan.hub.sso.settings import OidcSettings
-from sampan.hub.sso.suspension import WARNING_DAYS, mark_due_warnings, suspend_unseen
+from sampan.hub.sso.suspension import WARNING_DAYS, mark_due_warnings, suspend_unconfirmed
 from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.concurrency.workers import Workers
 
@@ -36,7 +36,7 @@ class LoginProviders:
         settings = config.login_settings
         self._database = database
         self._settings = settings
-        self.sealer = load_sealer(config.root)
+        self.cipher = load_cipher(config.root)
         self._outbox = None
         if settings.mail:
             from sampan.hub.mail.outbox import Outbox
@@ -66,7 +66,7 @@ class LoginProviders:
         self._database.write_now(
             identities.migrate_issuer, revalidator.rules, _normalize_issuer(oidc.former_issuer)
         )
-        return OidcViews(revalidator.provider, revalidator.rules, self.sealer).make_routes()
+        return OidcViews(revalidator.provider, revalidator.rules, self.cipher).make_routes()
 
     def _make_revalidator(self, oidc: OidcSettings) -> "OidcRevalidator":
         """Build the component that revalidates users with their OIDC refresh tokens."""
@@ -75,7 +75,7 @@ class LoginProviders:
 
         issuer = _normalize_issuer(oidc.issuer)
         rules = AdmissionRules(OIDC, oidc.link, oidc.make_accounts, self._settings.teams, issuer)
-        return OidcRevalidator(OidcProvider(oidc), rules, self.sealer, self._database)
+        return OidcRevalidator(OidcProvider(oidc), rules, self.cipher, self._database)
 
     def start(self, tasks: TaskGroup) -> None:
         """Start sending email, if a mail server is configured."""
@@ -125,7 +125,7 @@ class LoginProviders:
             return
 
         def suspend_and_warn(connection: Connection) -> list[Account]:
-            suspend_unseen(connection, provider, days)
+            suspend_unconfirmed(connection, provider, days)
             return mark_due_warnings(connection, provider, days) if self.mailer.is_enabled else []
 
         for account in await workers.run(self._database.write_now, suspend_and_warn):

@@ -44,7 +44,7 @@ _METRICS = {
 }
 
 
-async def allow_everybody(_request: web.Request) -> bool:
+async def allow_all(_request: web.Request) -> bool:
     return True
 
 
@@ -53,7 +53,7 @@ class HubMetrics(BaseComponent):
 
     database: HubDatabase
     root: Path
-    is_authorized: MetricsAuthorizer = allow_everybody
+    is_authorized: MetricsAuthorizer = allow_all
     _requests: Counter[tuple[str, str, int]] = field(default_factory=Counter)
     _seconds: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
     _active: int = 0

@@ -5,7 +5,7 @@ import os
 from sampan.hub.accounts.scopes import REPOSITORY, Grant
 from sampan.hub.accounts.signing import Signer
 from sampan.hub.auth.access import SERVICE
-from sampan.hub.automation.sealing import load_sealer
+from sampan.hub.automation.encryption import load_cipher
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.replication.runner import ReplicationRunner
@@ -30,7 +30,7 @@ def make_replication_runner(
     local_address = config.listen.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "[::1]:")
     return ReplicationRunner(
         database,
-        load_sealer(config.root),
+        load_cipher(config.root),
         local_address=local_address,
         make_token=make_token,
         proxies=read_proxies(os.environ),

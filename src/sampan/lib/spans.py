@@ -1,6 +1,6 @@
 """Timings of an operation's steps, as debug lines that scripts/bench breakdown reads.
 
-    span what=start.network begin_s=5123.004871 took_ms=3.214
+    span what=start.network begin_s=5123.004871 elapsed_ms=3.214
 
 `begin_s` is the monotonic clock, the same in all processes of the machine. Without debug logging
 nothing is written.
@@ -28,6 +28,6 @@ def span(name: str) -> Iterator[None]:
 
 def record_span(name: str, start_s: float, end_s: float) -> None:
     """Log a span that the caller has timed, at debug level."""
-    took_ms = (end_s - start_s) * 1000
+    elapsed_ms = (end_s - start_s) * 1000
     if log.isEnabledFor(logging.DEBUG):
-        log.debug(fields("span", what=name, begin_s=f"{start_s:.6f}", took_ms=f"{took_ms:.3f}"))
+        log.debug(fields("span", what=name, begin_s=f"{start_s:.6f}", took_ms=f"{elapsed_ms:.3f}"))

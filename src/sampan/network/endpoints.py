@@ -174,7 +174,7 @@ def _rank_gateways(endpoints: Iterable[SandboxEndpoint]) -> list[SandboxEndpoint
     candidates = [
         (
             -endpoint.gw_priority,
-            endpoint.outside,
+            endpoint.is_external,
             -len(versions),
             endpoint.network_name,
             index,
@@ -182,7 +182,7 @@ def _rank_gateways(endpoints: Iterable[SandboxEndpoint]) -> list[SandboxEndpoint
         )
         for index, endpoint in enumerate(endpoints)
         if (versions := [version for version in (4, 6) if _get_gateway(endpoint, version)])
-        or endpoint.outside
+        or endpoint.is_external
     ]
     return [candidate[-1] for candidate in sorted(candidates)]
 

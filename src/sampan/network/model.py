@@ -296,11 +296,13 @@ class SandboxEndpoint(Struct, frozen=True):
     container_name: str = ""
     driver: str = BRIDGE
     direct: bool = False  # has egress without a gateway
-    outside: bool = False  # connected to an external network, but no gateway is known
+    # Connected to an external network, but no gateway is known.
+    is_external: bool = field(name="outside", default=False)
     virtual: str = ""  # the address that its names resolve to, if it's not its own: see `permanent`
     virtual6: str = ""
-    former: str = ""  # the previous container's real address, which is also routed here
-    former6: str = ""
+    # The previous container's real address, which is also routed here.
+    previous_ipv4: str = field(name="former", default="")
+    previous_ipv6: str = field(name="former6", default="")
 
 
 class PortRequest(Struct, frozen=True):

@@ -5,7 +5,7 @@ predecessor's address as `virtual`: names resolve to it, and the rules that serv
 (overlay/vips.py) route it to the real one in every sandbox of the network. When the container
 exits, the address is released last under its name, so that its next run gets it as the real one.
 Proxies that read labels use real addresses, so the previous container's real address is kept too,
-in the field `former`.
+in the field `previous_ipv4`.
 
 Owned by the networking thread. Everything is derived from the endpoints. A marker file exists for
 each network whose sandboxes may have rules, so that the next daemon can correct them.
@@ -65,7 +65,7 @@ class PermanentAddresses:
             for endpoint in endpoints.values()
             for ipv4, ipv6 in (
                 (endpoint.virtual, endpoint.virtual6),
-                (endpoint.former, endpoint.former6),
+                (endpoint.previous_ipv4, endpoint.previous_ipv6),
             )
             if ipv4 or ipv6
         )
@@ -89,15 +89,21 @@ class PermanentAddresses:
             (self._marker_dir / network_id).unlink(missing_ok=True)
 
     def _reserve(self, network_id: str, endpoints: Mapping[str, SandboxEndpoint]) -> dict[str, str]:
-        """Reserve the endpoints' `virtual` and `former` addresses; return their owners by address.
+        """Reserve the endpoints' virtual and previous addresses; return their owners by address.
 
-        Releases earlier reservations that are no longer `virtual`, `former` or real addresses.
+        Releases earlier reservations that are no longer virtual, previous or real addresses.
         """
         reserved = {
             address: endpoint.container_name
             for endpoint in endpoints.values()
             for address in filter(
-                None, (endpoint.former, endpoint.former6, endpoint.virtual, endpoint.virtual6)
+                None,
+                (
+                    endpoint.previous_ipv4,
+                    endpoint.previous_ipv6,
+                    endpoint.virtual,
+                    endpoint.virtual6,
+                ),
             )
         }
         real = {

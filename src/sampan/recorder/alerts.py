@@ -82,7 +82,9 @@ class Alerts(BaseComponent):
         """
         with suppress(SampanError, OSError, msgspec.DecodeError):  # backups report the error
             url = await self.read_backup_webhook()
-            self._backup_webhook[:] = [AlertReceiver(url, form=alert_formats.BACKUP)] if url else []
+            self._backup_webhook[:] = (
+                [AlertReceiver(url, alert_format=alert_formats.BACKUP)] if url else []
+            )
         return await self.workers.run(self._read_file)
 
     def _read_file(self) -> list[AlertReceiver]:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from urllib.parse import parse_qs, parse_qsl, urlsplit
 
 import aiohttp
-from msgspec import Struct
+from msgspec import Struct, field
 
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.lib.concurrency.workers import Workers
@@ -52,22 +52,25 @@ class DeliveryRefused(Unavailable):
 
 
 class AlertReceiver(Struct, frozen=True):
-    """An alert destination. `form` is a format of alert_formats.py, or "" in older records."""
+    """An alert destination.
+
+    `alert_format` is a format of alert_formats.py, or "" in older records.
+    """
 
     url: str
     is_heartbeat: bool = False
-    form: str = ""
+    alert_format: str = field(name="form", default="")
 
     @property
     def id(self) -> str:
         """Return 8 hex digits of the URL's hash; the backup webhook gets a different id."""
-        key = f"backup {self.url}" if self.form == alert_formats.BACKUP else self.url
+        key = f"backup {self.url}" if self.alert_format == alert_formats.BACKUP else self.url
         return hashlib.sha256(key.encode()).hexdigest()[:8]
 
     @property
     def gets_alerts(self) -> bool:
         """Return whether the receiver is neither a heartbeat nor the backup webhook."""
-        return not self.is_heartbeat and self.form != alert_formats.BACKUP
+        return not self.is_heartbeat and self.alert_format != alert_formats.BACKUP
 
     @property
     def kind(self) -> str:
@@ -76,7 +79,7 @@ class AlertReceiver(Struct, frozen=True):
             return "heartbeat"
         if not self.url.lower().startswith(("http://", "https://")):
             return "apprise"
-        format_name = self.form or self.choose_format()
+        format_name = self.alert_format or self.choose_format()
         return "webhook" if format_name == alert_formats.JSON else format_name
 
     def choose_format(self) -> str:
@@ -85,7 +88,7 @@ class AlertReceiver(Struct, frozen=True):
         return (
             detected
             if detected in alert_formats.REJECTS_GENERIC_JSON
-            else self.form or alert_formats.JSON
+            else self.alert_format or alert_formats.JSON
         )
 
     @property

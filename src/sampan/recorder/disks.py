@@ -106,7 +106,7 @@ class DiskWatch(ContainerOperation, kw_only=True):
 
     def _format_resolution(self, subject: str) -> str:
         """Return "had free space again", "answered again" or "was no longer used" for a disk."""
-        if self.problems[subject].fault.What == _NEARLY_FULL_TEXT and subject in self._disks:
+        if self.problems[subject].failure.What == _NEARLY_FULL_TEXT and subject in self._disks:
             return "had free space again"
         is_used = subject in self._disks or subject in map(_make_disk_subject, self._mounts)
         return "answered again" if is_used else "was no longer used"

@@ -73,7 +73,7 @@ class FactEntry(Struct, frozen=True):
     is_quiet: bool = False
     lines: Sequence[JsonLogRecord] | None = None
     watch: str = ""  # the watch that found the failure
-    concerns: tuple[str, ...] = ()  # the services that the watch's finding names
+    affected_services: tuple[str, ...] = ()  # the services that the watch's finding names
     is_down: bool = False  # a failed update has left the service without a running container
     is_swarm_update: bool = False  # the fact is a swarm service's failed update
 
@@ -186,7 +186,7 @@ class EventTranslator:
         attributes = note.event.attributes
         if container and kind == facts.UNHEALTHY:
             return _read_health_output(container, attributes)
-        if container and kind == facts.TRIAL and container.state.health:
+        if container and kind == facts.SUCCESSOR_EXITED and container.state.health:
             self._health_checked.add(container.id)
         if kind == facts.UPDATE_FAILED and attributes.get("new") in self._health_checked:
             self._health_checked.remove(attributes["new"])
@@ -203,7 +203,7 @@ class EventTranslator:
         if fact.Kind == facts.STOPPED:  # a stop by the engine doesn't resolve a problem
             kill_event = self._signals.get(container.id)
             return bool(
-                container.succession
+                container.replacement
                 or (kill_event and kill_event.cause.reason in _ENGINE_STOP_REASONS)
             )
         if fact.Kind == facts.START_FAILED and note.event.cause.reason != RESTART_POLICY:
@@ -248,7 +248,7 @@ class EventTranslator:
             return facts.MEMORY, "ran out of memory", _format_memory_limit(container)
         return (
             (*_SIMPLE_ACTIONS[action], actor_text)
-            if action in _SIMPLE_ACTIONS and not container.succession
+            if action in _SIMPLE_ACTIONS and not container.replacement
             else None
         )
 
@@ -278,7 +278,7 @@ class EventTranslator:
         exited_ns = end.status.exited_ns
         kill_event = self._signals.get(container.id)
         signal_number = int(kill_event.attributes["signal"]) if kill_event else 0
-        is_new = container.succession and container.succession.role != ROLE_RETIRED
+        is_new = container.replacement and container.replacement.role != ROLE_RETIRED
         age_ns = exited_ns - kill_event.time_ns if kill_event else 0
         is_signalled = age_ns < _ATTRIBUTION_WINDOW_NS and (
             signal_number in _TERMINATING_SIGNALS or (signal_number and code == 128 + signal_number)
@@ -293,7 +293,7 @@ class EventTranslator:
                 summary = "was stopped"
                 actor_text += f", and was killed because it did not exit within {seconds} s"
             return (
-                (facts.TRIAL, summary, actor_text + _NEW_CONTAINER_SUFFIX)
+                (facts.SUCCESSOR_EXITED, summary, actor_text + _NEW_CONTAINER_SUFFIX)
                 if is_new
                 else (facts.STOPPED, summary, actor_text)
             )
@@ -308,9 +308,9 @@ class EventTranslator:
             detail = ": its exit wasn't recorded, as happens when the machine goes down"
             return facts.OTHER if decision.restart else facts.EXITED, "was found down", detail
         kind, summary, detail = _describe_unrequested_exit(container, end)
-        if container.succession:
+        if container.replacement:
             return (
-                facts.TRIAL,
+                facts.SUCCESSOR_EXITED,
                 summary,
                 detail + (_NEW_CONTAINER_SUFFIX if is_new else " (the old container)"),
             )
@@ -392,7 +392,7 @@ def _describe_note(container: Container, event: EngineEvent) -> _Description | N
                 f"; data after the update: {sanitize_line(attributes['data'], _MAX_DATA_LENGTH)}"
             )
         return facts.UPDATE_FAILED, f"failed to update{change}", detail
-    if event.action != "health" or container.succession or container.state.manually_stopped:
+    if event.action != "health" or container.replacement or container.state.manually_stopped:
         return None
     if attributes["status"] != HEALTH_UNHEALTHY:
         return facts.HEALTHY, "became healthy", ""
@@ -410,8 +410,8 @@ def _describe_failed_start(container: Container, attributes: Mapping[str, str]) 
     detail = f": {sanitize_line(reason)}"
     if hint := attributes.get("hint"):
         detail += f" ({sanitize_line(hint)})"
-    if container.succession:
-        return facts.TRIAL, "failed to start", detail + _NEW_CONTAINER_SUFFIX
+    if container.replacement:
+        return facts.SUCCESSOR_EXITED, "failed to start", detail + _NEW_CONTAINER_SUFFIX
     return facts.START_FAILED, "failed to start", detail
 
 

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.containers import kinds
@@ -13,7 +13,7 @@ from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.formatting import format_fact_sentence, format_rough_duration
 from sampan.wire.recorder.records import RecordedFact
 
-# Normal lifecycle. `trial` is the exit of an update's new container, which the update evaluates.
+# Normal lifecycle.
 CREATED = "created"
 UPDATED = "updated"
 CHANGED = "changed"
@@ -23,7 +23,7 @@ STOPPED = "stopped"
 FINISHED = "finished"
 REMOVED = "removed"
 OTHER = "other"
-TRIAL = "trial"
+SUCCESSOR_EXITED = "trial"  # the exit of an update's new container, which the update evaluates
 RESTARTED = "restarted"  # by its restart policy
 BOOTED = "booted"
 AWAITED = "awaited"  # a client waits for the container's exit; not recorded
@@ -40,7 +40,7 @@ FAILED = "failed"
 SUCCEEDED = "succeeded"
 CRASH_LOOP = "crash-loop"
 # The resolution or dismissal of a problem.
-OVER = "over"
+RESOLVED = "over"
 
 ENDING_KINDS = frozenset({STOPPED, FINISHED, REMOVED})
 CRASH_KINDS = frozenset({EXITED, OOM, START_FAILED})
@@ -48,7 +48,7 @@ FAILURE_KINDS = CRASH_KINDS | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAILURE, 
 CRASH_LOOP_THRESHOLD = 3
 RECOVERED = "recovered"  # the `Ending` of a problem whose subject runs
 DISMISSED = "dismissed"  # the `Ending` of a problem that a user dismissed
-QUOTING_KINDS = (UNHEALTHY, UPDATE_FAILED, OVER)  # the kinds that may hold a container's output
+QUOTING_KINDS = (UNHEALTHY, UPDATE_FAILED, RESOLVED)  # the kinds that may hold a container's output
 FAILING_CHECK_DETAIL = ": its health check fails"
 
 _CONTROL_CODES = (*range(32), *range(127, 160))
@@ -60,19 +60,23 @@ class Problem(Struct, frozen=True):
     """A subject's failures since it was last healthy. `ending` is a later stop or removal."""
 
     # The latest failure.
-    fault: RecordedFact
+    failure: RecordedFact = field(name="fault")
     since_s: float
     crashes: int
     is_announced: bool = False
     ending: RecordedFact | None = None
     watch: str = ""  # the name of the watch that found it
-    gravity: int = 0  # the severity of its worst failure; 0: unknown
-    told: tuple[str, ...] = ()  # the `What` of each failure for which an alert was sent
-    told_s: float = 0  # the time of its last alert; 0: none, or unknown
+    # The severity of its worst failure; 0: unknown.
+    severity: int = field(name="gravity", default=0)
+    # The `What` of each failure for which an alert was sent.
+    alerted_failures: tuple[str, ...] = field(name="told", default=())
+    # The time of its last alert; 0: none, or unknown.
+    alerted_s: float = field(name="told_s", default=0)
     is_dismissed: bool = False
     # The services of a finding; their problems can't resolve before it.
-    concerns: tuple[str, ...] = ()
-    told_with: str = ""  # the service whose alerts include this finding
+    affected_services: tuple[str, ...] = field(name="concerns", default=())
+    # The service whose alerts include this finding.
+    alerted_with: str = field(name="told_with", default="")
     failed_update: RecordedFact | None = None  # in a swarm; later failures must not hide it
     is_superseded: bool = False  # an update or start failed, and the container was replaced
 
@@ -83,16 +87,17 @@ class Problem(Struct, frozen=True):
         an OOM kill within a minute of a `memory` failure.
         """
         if failure.Kind == FAILED:  # each kind of failure has one fixed wording
-            return failure.What not in {self.fault.What, *self.told}
-        if (self.fault.Kind, failure.Kind) == (MEMORY, OOM) and failure.Time - self.fault.Time < 60:
+            return failure.What not in {self.failure.What, *self.alerted_failures}
+        is_oom_after_memory = (self.failure.Kind, failure.Kind) == (MEMORY, OOM)
+        if is_oom_after_memory and failure.Time - self.failure.Time < 60:
             return False  # the same out-of-memory incident
         return rate_severity(failure, is_down=is_down) > max(
-            self.gravity, rate_severity(self.fault)
+            self.severity, rate_severity(self.failure)
         )
 
     def to_finding(self) -> ProblemFinding:
         """Return a finding that keeps this problem unchanged while its watch has no data."""
-        failure = self.fault
+        failure = self.failure
         detail = failure.Detail.removeprefix(": ")
         return ProblemFinding(failure.Subject, failure.What, detail, failure.Command)
 
@@ -101,7 +106,7 @@ class Problem(Struct, frozen=True):
 
         The detail also mentions an earlier failed swarm update, or a deploy that superseded it.
         """
-        failure = replace(self.fault, Since=self.since_s)
+        failure = replace(self.failure, Since=self.since_s)
         if failure.Kind in CRASH_KINDS and self.crashes >= CRASH_LOOP_THRESHOLD:
             count = (
                 f"{self.crashes} failures in {format_rough_duration(failure.Time - self.since_s)}"
@@ -109,7 +114,7 @@ class Problem(Struct, frozen=True):
             what = f"{'was' if is_resolved else 'is'} in a crash loop ({count}): it {failure.What}"
             failure = replace(failure, Kind=CRASH_LOOP, What=what)
         update = self.failed_update
-        if update and update != self.fault:
+        if update and update != self.failure:
             detail = f"{failure.Detail}; before that it {update.What}{update.Detail}"
             failure = replace(failure, Detail=detail)
         if self.is_superseded:

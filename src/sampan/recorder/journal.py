@@ -97,7 +97,7 @@ class RecorderJournal:
         current = {
             find_subject(container): read_image_version(container)
             for container in containers
-            if not container.succession
+            if not container.replacement
         }
         self._images = {name: current[name] for name in current.keys() - known_subjects}
         for (last_s,) in query("SELECT time FROM records ORDER BY id DESC LIMIT 1"):

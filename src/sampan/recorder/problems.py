@@ -70,11 +70,15 @@ class Problems:
         failure = entry.fact
         subject = failure.Subject
         existing = self.open.get(subject)
-        if existing and entry.watch and existing.fault.What == failure.What:
+        if existing and entry.watch and existing.failure.What == failure.What:
             # A lasting finding keeps the time at which it was found.
-            failure = replace(failure, Time=existing.fault.Time)
+            failure = replace(failure, Time=existing.failure.Time)
             refreshed = replace(
-                existing, fault=failure, ending=None, watch=entry.watch, concerns=entry.concerns
+                existing,
+                failure=failure,
+                ending=None,
+                watch=entry.watch,
+                affected_services=entry.affected_services,
             )
             if refreshed != existing:
                 self.open[subject] = refreshed
@@ -90,13 +94,13 @@ class Problems:
             problem = replace(problem, is_announced=False, failed_update=failure)
         self.open[subject] = replace(
             problem,
-            fault=failure,
+            failure=failure,
             crashes=problem.crashes + (failure.Kind in facts.CRASH_KINDS),
             ending=None,
             is_superseded=False,
             watch=entry.watch,
-            concerns=entry.concerns,
-            gravity=max(problem.gravity, facts.rate_severity(failure, is_down=entry.is_down)),
+            affected_services=entry.affected_services,
+            severity=max(problem.severity, facts.rate_severity(failure, is_down=entry.is_down)),
         )
         if problem is not existing:
             self._opened_s[subject] = now_s
@@ -104,7 +108,7 @@ class Problems:
         # Components repeat a failure while it lasts, and the kernel repeats OOM events.
         if not existing or failure.Kind not in {facts.FAILED, facts.MEMORY}:
             return True
-        previous = existing.fault
+        previous = existing.failure
         return (
             failure.Time - previous.Time > 3600 or replace(previous, Time=failure.Time) != failure
         )
@@ -115,20 +119,20 @@ class Problems:
         Sets or clears its `ending`, or marks it as superseded. Removing a container whose exit a
         client awaited forgets the problem.
         """
-        is_removal = fact.Kind == facts.REMOVED and fact.ContainerId == problem.fault.ContainerId
+        is_removal = fact.Kind == facts.REMOVED and fact.ContainerId == problem.failure.ContainerId
         if is_removal and self._is_awaited(problem):
             self._forget(fact.Subject)  # the client has seen the status: it was a foreground run
         elif fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else ENDING_KINDS):
             self.open[fact.Subject] = replace(problem, ending=fact)
-        elif facts.is_superseded_by(problem.fault, fact):
+        elif facts.is_superseded_by(problem.failure, fact):
             self.open[fact.Subject] = replace(problem, is_superseded=True)
         elif fact.Kind == facts.STARTED and not _is_reported(problem):
             self.open[fact.Subject] = replace(problem, ending=None)
 
     def _is_awaited(self, problem: Problem) -> bool:
         """Return whether the problem is a single unannounced exit that a client waited for."""
-        is_new_exit = problem.crashes == 1 and not problem.is_announced and not problem.told_s
-        return is_new_exit and problem.fault.ContainerId in self._awaited
+        is_new_exit = problem.crashes == 1 and not problem.is_announced and not problem.alerted_s
+        return is_new_exit and problem.failure.ContainerId in self._awaited
 
     def _follow_rename(self, fact: RecordedFact) -> None:
         """Move the problem of the fact's previous subject to its new one, and clear its ending.
@@ -139,13 +143,13 @@ class Problems:
         if problem is None:
             return
         was_removed = problem.ending is not None and problem.ending.Kind == facts.REMOVED
-        if was_removed and problem.fault.ContainerId != fact.ContainerId:
+        if was_removed and problem.failure.ContainerId != fact.ContainerId:
             return  # an unrelated container has since taken the name
         opened_s = self._opened_s.get(fact.Former, 0)
         self._forget(fact.Former)
         command = facts.make_command("why", fact.Subject)
-        failure = replace(problem.fault, Subject=fact.Subject, Command=command)
-        self.open[fact.Subject] = replace(problem, fault=failure, ending=None)
+        failure = replace(problem.failure, Subject=fact.Subject, Command=command)
+        self.open[fact.Subject] = replace(problem, failure=failure, ending=None)
         self._opened_s[fact.Subject] = opened_s
 
     def announce_due(self, now_s: float, wall_time_s: float = 0) -> list[RecordedFact]:
@@ -156,7 +160,7 @@ class Problems:
         due = []
         updates = self.list_unannounced_updates()
         for subject, problem in self.open.items():
-            service = next((name for name in problem.concerns if name in updates), "")
+            service = next((name for name in problem.affected_services if name in updates), "")
             alert_subject = service or subject
             waited_s = now_s - self._opened_s.get(alert_subject, 0)
             has_settled = waited_s >= self._choose_delay_s(self.open[alert_subject])
@@ -164,9 +168,13 @@ class Problems:
             is_resolved = bool(service and problem.ending)
             if problem.is_announced or not (has_settled or is_resolved):
                 continue
-            announced = (*problem.told, problem.fault.What)[-_MAX_ANNOUNCED_FAILURES:]
+            announced = (*problem.alerted_failures, problem.failure.What)[-_MAX_ANNOUNCED_FAILURES:]
             self.open[subject] = replace(
-                problem, is_announced=True, told=announced, told_s=wall_time_s, told_with=service
+                problem,
+                is_announced=True,
+                alerted_failures=announced,
+                alerted_s=wall_time_s,
+                alerted_with=service,
             )
             if not service:
                 due.append(problem.summarize())
@@ -177,12 +185,12 @@ class Problems:
         return {
             subject
             for subject, problem in self.open.items()
-            if problem.fault.Kind == facts.UPDATE_FAILED and not problem.is_announced
+            if problem.failure.Kind == facts.UPDATE_FAILED and not problem.is_announced
         }
 
     def _is_covered_by_other(self, problem: Problem) -> bool:
         """Return whether another, undismissed problem's alerts include this problem."""
-        covering = self.open.get(problem.told_with)
+        covering = self.open.get(problem.alerted_with)
         return covering is not None and not covering.is_dismissed
 
     def _choose_delay_s(self, problem: Problem) -> float:
@@ -205,10 +213,11 @@ class Problems:
         """
         due = []
         for subject, problem in self.list_visible().items():
-            age_s = wall_time_s - problem.told_s
-            is_unknown = not problem.told_s or age_s < 0  # an older release, or a corrected clock
+            age_s = wall_time_s - problem.alerted_s
+            # An older release, or a corrected clock.
+            is_unknown = not problem.alerted_s or age_s < 0
             if problem.is_announced and (is_unknown or age_s >= REMINDER_INTERVAL_S):
-                self.open[subject] = replace(problem, told_s=wall_time_s)
+                self.open[subject] = replace(problem, alerted_s=wall_time_s)
                 if not (is_unknown or self._is_covered_by_other(problem)):
                     due.append(problem.summarize())
         return due
@@ -225,7 +234,7 @@ class Problems:
         self.open[subject] = replace(problem, is_announced=True, is_dismissed=True)
         return RecordedFact(
             Subject=subject,
-            Kind=facts.OVER,
+            Kind=facts.RESOLVED,
             Ending=facts.DISMISSED,
             Time=0,
             What="was dismissed",
@@ -236,8 +245,8 @@ class Problems:
     def drop_quotes(self, is_selected: Callable[[str], bool]) -> None:
         """Remove the health check output of the containers whose id `is_selected`."""
         for subject, problem in self.open.items():
-            if is_selected(problem.fault.ContainerId):
-                self.open[subject] = replace(problem, fault=facts.drop_quote(problem.fault))
+            if is_selected(problem.failure.ContainerId):
+                self.open[subject] = replace(problem, failure=facts.drop_quote(problem.failure))
 
     def list_covered(self) -> set[str]:
         """Return the subjects whose resolution needs no alert: their service's alert covers it."""
@@ -256,7 +265,7 @@ class Problems:
         resolutions = []
         for success in successes:
             problem = self.open.get(success.Subject)
-            if problem and problem.is_announced and success.Time > problem.fault.Time:
+            if problem and problem.is_announced and success.Time > problem.failure.Time:
                 resolutions += self._resolve(problem, success)
         return resolutions
 
@@ -274,7 +283,7 @@ class Problems:
         `pinned` subjects remain open, and so do unannounced or reported ones and those that a
         finding concerns.
         """
-        pinned = set(pinned).union(*(problem.concerns for problem in self.open.values()))
+        pinned = set(pinned).union(*(problem.affected_services for problem in self.open.values()))
         self._awaited &= {container.id for container in containers} | self._list_failed_containers()
         members = facts.group_by_subject(containers if self.open else ())
         resolutions = []
@@ -295,7 +304,7 @@ class Problems:
         return resolutions
 
     def _list_failed_containers(self) -> set[str]:
-        return {problem.fault.ContainerId for problem in self.open.values()}
+        return {problem.failure.ContainerId for problem in self.open.values()}
 
     def _find_ending(
         self, problem: Problem, members: Sequence[Container], swarm: Mapping[str, object] | None
@@ -308,7 +317,7 @@ class Problems:
         """
         if any(is_failing(member, problem.since_s) for member in members):
             return None
-        failure = problem.fault
+        failure = problem.failure
         ending = replace(
             failure, Kind=facts.RECOVERED, Time=0, What="recovered", Detail="", Quote=""
         )
@@ -338,7 +347,9 @@ class Problems:
         if problem.is_dismissed:
             return []
         summary = problem.summarize(is_resolved=True)
-        return [replace(ending, Kind=facts.OVER, Ending=ending.Kind, Command="", Problem=summary)]
+        return [
+            replace(ending, Kind=facts.RESOLVED, Ending=ending.Kind, Command="", Problem=summary)
+        ]
 
     def _forget(self, subject: str) -> None:
         del self.open[subject]
@@ -348,14 +359,14 @@ class Problems:
 
 def _is_reported(problem: Problem) -> bool:
     """Return whether a component reported the problem, so only a `succeeded` resolves it."""
-    return problem.fault.Kind == facts.FAILED
+    return problem.failure.Kind == facts.FAILED
 
 
 def _is_stopped(container: Container, failure: RecordedFact) -> bool:
     """Return whether a user has stopped a container, and not an update or its health check."""
     stops_when_unhealthy = container.control_labels.get(HEALTH_ON_FAILURE) == "stop"
     is_engine_stop = (
-        stops_when_unhealthy or container.succession or failure.Kind == facts.UPDATE_FAILED
+        stops_when_unhealthy or container.replacement or failure.Kind == facts.UPDATE_FAILED
     )
     return container.state.manually_stopped and not is_engine_stop
 

@@ -138,7 +138,7 @@ def _read_recent(timelines: Timelines) -> tuple[list[RecordedFact], list[Recorde
     Recent facts are the last day's updates, boots and resolutions: at most 100, with shortened
     problem details.
     """
-    kinds = facts.UPDATED, facts.BOOTED, facts.OVER
+    kinds = facts.UPDATED, facts.BOOTED, facts.RESOLVED
     recent = timelines.read_facts("kind IN (?, ?, ?) AND time > ?", *kinds, time.time() - DAY_S)[
         -100:
     ]

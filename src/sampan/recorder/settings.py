@@ -47,10 +47,10 @@ def parse_recorder_settings(setting: Mapping[str, str]) -> RecorderSettings:
     """
     values = {**_DEFAULTS, **setting}
     try:
-        keep_s, calm_s = (
+        keep_s, cooldown_s = (
             parse_duration_ns(normalize_duration(values[key])) / 1e9 for key in ("keep", "calm")
         )
-        settings = RecorderSettings(keep_s, parse_size_bytes(values["max"]), calm_s)
+        settings = RecorderSettings(keep_s, parse_size_bytes(values["max"]), cooldown_s)
     except ValueError:
         settings = None
     if (

@@ -50,7 +50,7 @@ DAY_S = 86400
 _MAX_FACTS = 2000
 _MAX_SHOWN_LINES = 10
 _MAX_RENAMES = 5
-_MINOR_KINDS = frozenset({facts.HEALTHY, facts.OVER, facts.TRIAL, facts.OTHER})
+_MINOR_KINDS = frozenset({facts.HEALTHY, facts.RESOLVED, facts.SUCCESSOR_EXITED, facts.OTHER})
 _REPEATED_KINDS = {
     facts.OOM: {facts.MEMORY},
     facts.SUCCEEDED: ENDING_KINDS,
@@ -116,7 +116,7 @@ class Timelines(BaseComponent):
     ) -> SubjectTimeline:
         """Return a subject's timeline with its state, diagnosis, traffic, log lines and advice."""
         end_s = until_s or 1e18
-        is_open = problem and since_s <= problem.fault.Time <= end_s
+        is_open = problem and since_s <= problem.failure.Time <= end_s
         headline = problem.summarize() if problem and is_open else None
         timeline = await self.logs.workers.run(
             self._read_timeline, subject, headline, since_s, end_s
@@ -127,7 +127,7 @@ class Timelines(BaseComponent):
             if find_subject(container) == subject
         ]
         states = [
-            format_status(member.state, now_ns()) for member in members if not member.succession
+            format_status(member.state, now_ns()) for member in members if not member.replacement
         ]
         if is_service(subject):
             timeline = replace(
@@ -172,7 +172,7 @@ class Timelines(BaseComponent):
     def _list_related(self, subject: str) -> list[RecordedFact]:
         """Return the open findings that concern a service."""
         problems = self.problems.values()
-        return [problem.summarize() for problem in problems if subject in problem.concerns]
+        return [problem.summarize() for problem in problems if subject in problem.affected_services]
 
     async def _build_for_project(
         self, project: str, since_s: float, until_s: float
@@ -339,7 +339,7 @@ class Timelines(BaseComponent):
         is_private = container and container.control_labels.get(TRASH) == "false"
         lines = () if is_private else timeline.Lines
         problems = self.problems.values()
-        related = [other.summarize() for other in problems if other.told_with == fact.Subject]
+        related = [other.summarize() for other in problems if other.alerted_with == fact.Subject]
         fact = replace(fact, Diagnosis=timeline.Diagnosis)
         return make_message(fact, timeline.Context, lines, related, is_reminder=is_reminder)
 
@@ -488,7 +488,7 @@ def _needs_diagnosis(container: Container, timeline: SubjectTimeline) -> bool:
     failure was diagnosed when it happened, and the evidence may have changed since.
     """
     state = container.state
-    if container.succession:
+    if container.replacement:
         return False
     if state.pid:
         return True

@@ -89,7 +89,7 @@ def _make_entry(finding: ProblemFinding, watch: str) -> FactEntry:
         Command=finding.command,
     )
     services = sorted(set(map(find_subject, finding.containers)))
-    return FactEntry(failure, watch=watch, concerns=tuple(services))
+    return FactEntry(failure, watch=watch, affected_services=tuple(services))
 
 
 def _make_resolution(subject: str, watch: ProblemWatch) -> RecordedFact:

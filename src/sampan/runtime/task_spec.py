@@ -62,7 +62,8 @@ class ExitStatus(Struct, frozen=True):
     code: int  # 128 + n after signal n
     exited_ns: int
     oom_killed: bool = False
-    oom_told: bool = False  # already reported through ContainerTask.on_oom
+    # Already reported through ContainerTask.on_oom.
+    oom_reported: bool = field(name="oom_told", default=False)
     oom_ns: int = 0  # when memory last ran out; 0 if unknown
     oom_at_limit: bool = False  # the container hit its own limit, not the host's
 

@@ -99,7 +99,7 @@ class TaskService:
         await self._workers.run(self._warmer.close)
         self._sealed_programs.close()
 
-    def warm_up(self) -> None:
+    def prepare_cgroup_migration(self) -> None:
         """Warm up cgroup migration for an imminent start or exec (see cgroup_warmup.py)."""
         self._warmer.expect_migrations()
 
@@ -124,7 +124,7 @@ class TaskService:
         Prepares the state directory, and clears it on failure. Starts the log sender for a remote
         log driver.
         """
-        self.warm_up()
+        self.prepare_cgroup_migration()
         if isinstance(spec.log, RemoteLog):
             self._log_sender.ensure_running()
         task = self._make_task(spec)

@@ -19,8 +19,8 @@ from sampan.oci.platform import Platform, parse_platform
 from sampan.registry import keychain
 from sampan.registry.keychain import Credentials
 from sampan.server.connection import ClientConnection
+from sampan.server.direct_reader import DirectBodyReader
 from sampan.server.errors import BodyTooLarge
-from sampan.server.inlet import SocketInlet
 from sampan.wire import codec, filters
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
@@ -167,7 +167,7 @@ class EngineCall(Struct, frozen=True):
 
     def chunks(self) -> AsyncIterator[bytes]:
         """Return the raw body as a stream of chunks."""
-        return SocketInlet(self.request.content, self.connection)
+        return DirectBodyReader(self.request.content, self.connection)
 
     # --- responses --------------------------------------------------------------------------
 

@@ -127,11 +127,11 @@ class ComposeUpdateRoutes(BaseComponent, kw_only=True):
         if request is None or old is None:
             return await handler(call)
         request = adapt_request(request, call.response_version)
-        if obstacle := self.updates.explain_ineligibility(old, request):
+        if blocker := self.updates.explain_ineligibility(old, request):
             created = await self.updates.replacer.creator.create(
                 request, name=name, platform=call.text("platform") or None
             )
-            warning = f"{old.name} is recreated without a rolling update: {obstacle}"
+            warning = f"{old.name} is recreated without a rolling update: {blocker}"
             return call.reply(
                 {"Id": created.id, "Warnings": [*created.warnings, warning]}, status=201
             )

@@ -92,7 +92,7 @@ class ClientConnection(web.RequestHandler):
         self.access = access  # None unless the socket is restricted
         self.disconnected: asyncio.Future[None] = loop.create_future()
         self._gate = UpgradeGate()
-        self._is_thread_waiting = False  # see inlet.py and outlet.py
+        self._is_thread_waiting = False  # see direct_reader.py and direct_writer.py
         self._stalled_s = 0.0
         self._unsent_bytes = 0
         self._saw_eof = False

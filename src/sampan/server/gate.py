@@ -5,9 +5,9 @@ WebSocket: bytes that a client sends right behind `Upgrade: tcp`, before our res
 lost. So each request's head is buffered until it is complete. If it asks for an upgrade, only its
 body (Content-Length) is passed to the parser, and the rest is buffered.
 
-    head --complete, no upgrade--> passing --next request--> head
-    head --complete, upgrade-----> body --Content-Length bytes--> kept
-    head --complete, an archive in chunks--> upload (kept, for inlet.py) --release--> passing
+    head --complete, no upgrade--> passthrough --next request--> head
+    head --complete, upgrade-----> body --Content-Length bytes--> buffering
+    head --complete, an archive in chunks--> upload (direct_reader.py) --release--> passthrough
 
 gRPC clients may speak HTTP/2 from the first byte on (`is_direct_http2`). The parser then gets a
 synthetic `POST /grpc`, and everything that they sent is buffered.
@@ -40,10 +40,10 @@ _SYNTHETIC_GRPC_REQUEST = (
 
 class _State(Enum):
     HEAD = auto()
-    PASSING = auto()
+    PASSTHROUGH = auto()
     BODY = auto()
     # After an upgrade request: all input is buffered for the new protocol.
-    KEPT = auto()
+    BUFFERING = auto()
     UPLOAD = auto()
 
 
@@ -63,7 +63,7 @@ class UpgradeGate:
     @property
     def upgrading(self) -> bool:
         """True once an upgrade request was seen: only its body still reaches the parser."""
-        return self._state in {_State.BODY, _State.KEPT}
+        return self._state in {_State.BODY, _State.BUFFERING}
 
     @property
     def uploading(self) -> bool:
@@ -72,18 +72,18 @@ class UpgradeGate:
 
     def release(self) -> bytes:
         """Return and clear the buffered upload, and pass further input to the parser."""
-        buffered, self.buffered, self._state = self.buffered, bytearray(), _State.PASSING
+        buffered, self.buffered, self._state = self.buffered, bytearray(), _State.PASSTHROUGH
         return bytes(buffered)
 
     def expect_next_request(self) -> None:
         """Expect the head of a new request, after the response to the previous one."""
-        if self._state is _State.PASSING:
+        if self._state is _State.PASSTHROUGH:
             self._state = _State.HEAD
 
     def feed(self, data: bytes) -> bytes:
         """Consume bytes from the client; return those for the parser, which may be none."""
         match self._state:
-            case _State.PASSING:
+            case _State.PASSTHROUGH:
                 return data
             case _State.HEAD:
                 return self._feed_head(data)
@@ -108,7 +108,7 @@ class UpgradeGate:
         self._head.clear()
         if received.startswith(_HTTP2_PREFACE):
             self.is_direct_http2 = True
-            self._state = _State.KEPT
+            self._state = _State.BUFFERING
             self.buffered += received
             return _SYNTHETIC_GRPC_REQUEST
         head = received[: end + 2] if end >= 0 else b""
@@ -117,7 +117,7 @@ class UpgradeGate:
             self._state = _State.UPLOAD
             return received[:body_start] + self.feed(received[body_start:])
         if not _UPGRADE.search(head) or _CHUNKED.search(head):
-            self._state = _State.PASSING
+            self._state = _State.PASSTHROUGH
             return received
         length = _CONTENT_LENGTH.search(head)
         self._body_remaining = int(length[1]) if length else 0
@@ -130,6 +130,6 @@ class UpgradeGate:
         rest = data[self._body_remaining :]
         self._body_remaining -= len(body)
         if not self._body_remaining:
-            self._state = _State.KEPT
+            self._state = _State.BUFFERING
         self.buffered += rest
         return body

@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 from aiohttp import web
 
 from sampan.server.call import JSON, EngineCall
+from sampan.server.direct_writer import DirectBodyWriter
 from sampan.server.errors import convert_error, describe_error
-from sampan.server.outlet import SocketOutlet
 from sampan.wire import progress as wire
 from sampan.wire.progress import Progress
 
@@ -68,17 +68,17 @@ async def send_bytes(
     *,
     eager_headers: bool = False,
     headers: Mapping[str, str] | None = None,
-    outlet: SocketOutlet | None = None,
+    writer: DirectBodyWriter | None = None,
 ) -> web.StreamResponse:
     """Stream the chunks as the response body, and close `chunks`.
 
-    With `eager_headers`, the headers are sent without waiting for the first chunk. With `outlet`,
-    the producer of `chunks` may write to the outlet instead. Raises ConnectionError if the client
+    With `eager_headers`, the headers are sent without waiting for the first chunk. With `writer`,
+    the producer of `chunks` may write to the writer instead. Raises ConnectionError if the client
     disconnects, or if `chunks` fails after the headers.
     """
     response = call.stream(content_type, **(headers or {}))
-    if outlet is not None:
-        outlet.response = response
+    if writer is not None:
+        writer.response = response
 
     async def send() -> web.StreamResponse:
         try:

@@ -35,21 +35,19 @@ def check_account() -> list[Finding]:
 def _check_subordinate_ids() -> Finding:
     """Report the account's subordinate UIDs: MISSING if unusable, OPTIONAL for a small range."""
     status = FindingStatus.OK
-    remedy = ""
+    fix = ""
     try:
         count = sum(uid.count for uid in resolve_rootless_ids().uids) - 1
         observed = f"{count} users"
         if count < DEFAULT_RANGE_SIZE - 1:
             status = FindingStatus.OPTIONAL
-            remedy = f"images use up to {DEFAULT_RANGE_SIZE}"
+            fix = f"images use up to {DEFAULT_RANGE_SIZE}"
     except Unsupported as error:
         status = FindingStatus.MISSING
         observed = error.message
-        remedy = error.hint
+        fix = error.hint
     purpose = "user IDs for containers"
-    return Finding(
-        name="subordinate ids", status=status, found=observed, why=purpose, remedy=remedy
-    )
+    return Finding(name="subordinate ids", status=status, found=observed, why=purpose, fix=fix)
 
 
 def _check_namespaces() -> Finding:
@@ -72,7 +70,7 @@ def _check_namespaces() -> Finding:
         status=FindingStatus.OPTIONAL if fixes else FindingStatus.OK,
         found="restricted" if fixes else "allowed",
         why="the engine runs as root in a user namespace",
-        remedy=f"as root: {'; '.join(fixes)}" if fixes else "",
+        fix=f"as root: {'; '.join(fixes)}" if fixes else "",
     )
 
 
@@ -90,7 +88,7 @@ def _check_tun() -> Finding:
         status=FindingStatus.OK if is_accessible else FindingStatus.OPTIONAL,
         found="open" if is_accessible else "missing or not accessible to this user",
         why="outbound traffic from containers",
-        remedy="" if is_accessible else f"as root: modprobe tun; chmod 666 {TUN}",
+        fix="" if is_accessible else f"as root: modprobe tun; chmod 666 {TUN}",
     )
 
 
@@ -99,15 +97,15 @@ def check_delegation(layout: CgroupLayout) -> Finding:
     uid = os.geteuid()
     delegated = list[str]()
     group = layout.find_directory(f"user.slice/user-{uid}.slice/user@{uid}.service", "")
-    remedy = "systemd with cgroup version 2"
+    fix = "systemd with cgroup version 2"
     if layout.version is CgroupVersion.V2 and group is not None and group.is_dir():
         delegated = (group / "cgroup.controllers").read_text().split()
-        remedy = f"as root: systemctl edit user@.service; Delegate={' '.join(_CONTROLLERS)}"
+        fix = f"as root: systemctl edit user@.service; Delegate={' '.join(_CONTROLLERS)}"
     missing = [name for name in _CONTROLLERS if name not in delegated]
     return Finding(
         name="limits",
         status=FindingStatus.OPTIONAL if missing else FindingStatus.OK,
         found=f"not delegated: {' '.join(missing)}" if missing else "all controllers",
         why="--memory, --cpus, --pids-limit, stats, pause",
-        remedy=remedy if missing else "",
+        fix=fix if missing else "",
     )

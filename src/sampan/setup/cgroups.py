@@ -38,7 +38,7 @@ def _check_hierarchies(layout: CgroupLayout) -> Finding:
         status=FindingStatus.OK if is_complete else FindingStatus.MISSING,
         found=_describe_layout(layout, missing) if mounted else "not mounted",
         why="limits, accounting, pausing, devices",
-        remedy=""
+        fix=""
         if is_complete
         else "mount /sys/fs/cgroup (the packages systemd and cgroupfs-mount do this)",
     )
@@ -65,7 +65,7 @@ def _check_limits(layout: CgroupLayout) -> Finding:
         status=FindingStatus.OPTIONAL if missing else FindingStatus.OK,
         found=f"no controller {' '.join(names)}" if missing else "all controllers",
         why=", ".join(flags for _, _, flags in missing) or "--memory, --cpus, --pids-limit",
-        remedy="boot parameters (cgroup_enable=memory) or the kernel" if missing else "",
+        fix="boot parameters (cgroup_enable=memory) or the kernel" if missing else "",
     )
 
 

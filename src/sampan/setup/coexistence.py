@@ -56,7 +56,7 @@ def _check_firewall() -> list[Finding]:
     status = FindingStatus.OPTIONAL
     purpose = "blocks unauthorized access to containers"
     finding = Finding(
-        name="firewall", status=status, found=firewall, why=purpose, remedy=exposure.EXPOSURE_HINT
+        name="firewall", status=status, found=firewall, why=purpose, fix=exposure.EXPOSURE_HINT
     )
     return [finding] if firewall else []
 
@@ -106,5 +106,5 @@ def check_subnets(claimed: Sequence[Net], *, has_subnet: bool) -> Finding:
         status=FindingStatus.OK if is_ok else FindingStatus.MISSING,
         found=observed,
         why="container IP addresses",
-        remedy="" if is_ok else "--bip and --default-address-pool with a free range",
+        fix="" if is_ok else "--bip and --default-address-pool with a free range",
     )

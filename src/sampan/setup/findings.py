@@ -25,7 +25,7 @@ class Finding:
     """The result of one check.
 
     `found` is the observed state and `why` the purpose of the feature; both are named after their
-    output columns. `remedy` is the fix.
+    output columns.
     """
 
     name: str
@@ -33,7 +33,7 @@ class Finding:
     found: str
     why: str
     area: str = "engine"
-    remedy: str = ""
+    fix: str = ""
     dependency: HostDependency | None = None  # set if installing a package fixes the finding
 
 

@@ -84,6 +84,6 @@ def _check_container_and_disk(
             status=FindingStatus.MISSING if error else FindingStatus.OK,
             found=error or f"started and stopped by {Path(runtime).name}",
             why="the host's `true`, with namespaces and limits",
-            remedy=NESTING_HINT if error and read_privileges().ids else "",
+            fix=NESTING_HINT if error and read_privileges().ids else "",
         )
     yield machine.check_disk(data_root, find_mount(data_root).fstype, probe_errors)

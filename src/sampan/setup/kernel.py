@@ -141,11 +141,11 @@ def check_feature(
         found=observed,
         why=feature.purpose,
         area=feature.area,
-        remedy=_suggest_remedy(status, missing),
+        fix=_suggest_fix(status, missing),
     )
 
 
-def _suggest_remedy(status: FindingStatus, missing: list[str]) -> str:
+def _suggest_fix(status: FindingStatus, missing: list[str]) -> str:
     """Return the fix for an unavailable feature: a kernel with the `missing` options, or root.
 
     Returns "" for OK, and for root if no option is missing.

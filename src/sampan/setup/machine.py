@@ -46,7 +46,7 @@ def _check_kernel_version(release: str) -> Finding:
         status=FindingStatus.OK if is_supported else FindingStatus.MISSING,
         found=release,
         why="Linux 5.12 or later",
-        remedy="" if is_supported else "a newer kernel",
+        fix="" if is_supported else "a newer kernel",
     )
 
 
@@ -58,7 +58,7 @@ def check_architecture(machine: str, max_size: int) -> Finding:
         status=FindingStatus.OK if is_64_bit else FindingStatus.MISSING,
         found=machine if is_64_bit else f"a 32-bit system on {machine}",
         why="64-bit systems only: x86-64 or arm64",
-        remedy="" if is_64_bit else "install your distribution's 64-bit edition",
+        fix="" if is_64_bit else "install your distribution's 64-bit edition",
     )
 
 
@@ -89,7 +89,7 @@ def check_privileges(status: str, uid_map: str) -> Finding:
             status=FindingStatus.MISSING,
             found=f"root without {' '.join(missing)}",
             why=purpose,
-            remedy="a dedicated machine, or a privileged container",
+            fix="a dedicated machine, or a privileged container",
         )
     if uid_map.split() != ["0", "0", "4294967295"]:  # unprivileged LXC, say
         observed = "root in a user namespace: can't raise limits or create devices"
@@ -158,21 +158,21 @@ def check_disk(data_root: Path, file_system: str, probe_errors: Mapping[str, str
     overlay_error = probe_errors.get("overlay", "")
     summary = f"{file_system or 'disk'}, {free_bytes / _GIB:.1f} GiB free"
     status = FindingStatus.OK
-    remedy = ""
+    fix = ""
     if overlay_error:
         status = FindingStatus.MISSING
-        remedy = "--data-root on ext4, XFS (ftype=1) or Btrfs"
+        fix = "--data-root on ext4, XFS (ftype=1) or Btrfs"
         summary = f"{summary}; overlay: {overlay_error}"
     elif free_bytes < MIN_FREE_BYTES:
         status = FindingStatus.MISSING
-        remedy = "free up disk space, or use --data-root on a larger disk"
+        fix = "free up disk space, or use --data-root on a larger disk"
     elif free_bytes < RECOMMENDED_FREE_BYTES:
         status = FindingStatus.OPTIONAL
-        remedy = "images are large: allow at least 5 GiB"
+        fix = "images are large: allow at least 5 GiB"
     return Finding(
         name="data root",
         status=status,
         found=f"{data_root}: {summary}",
         why="images, containers, volumes",
-        remedy=remedy,
+        fix=fix,
     )

@@ -58,7 +58,7 @@ def check_programs(
 
 
 def _check_program(dependency: HostDependency, package_manager: str) -> Finding:
-    """Report a dependency; if it is unusable, the remedy is its install command.
+    """Report a dependency; if it is unusable, the fix is its install command.
 
     It is then MISSING if required, else OPTIONAL.
     """
@@ -72,7 +72,7 @@ def _check_program(dependency: HostDependency, package_manager: str) -> Finding:
         found=observed,
         why=dependency.purpose,
         area=dependency.area,
-        remedy="" if is_installed else " ".join(command),
+        fix="" if is_installed else " ".join(command),
         dependency=None if is_installed else dependency,
     )
 

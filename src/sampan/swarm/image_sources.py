@@ -47,10 +47,13 @@ class ImageHolder(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ImageSourceList(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The nodes to fetch from; none means the registry. With `soon`, they are still pulling it."""
+    """The nodes to fetch from; none means the registry.
+
+    With `is_pulling`, they are still pulling it.
+    """
 
     nodes: tuple[ImageHolder, ...] = ()
-    soon: bool = False
+    is_pulling: bool = msgspec.field(name="soon", default=False)
 
 
 FIND_SOURCES = PeerMethod("/images/sources", ImageQuery, ImageSourceList)
@@ -60,8 +63,8 @@ GET_ALLOWED_IMAGE = PeerMethod("/images/allowed", ImageQuery, str)
 def find_sources(tables: Tables, task: Task) -> ImageSourceList:
     """Return up to `MAX_SOURCES` random other nodes that have the task's image.
 
-    Without any, returns the node of the oldest task that is fetching it, with `soon`. The list is
-    empty if that is the task's own node, or no task is fetching it.
+    Without any, returns the node of the oldest task that is fetching it, with `is_pulling`. The
+    list is empty if that is the task's own node, or no task is fetching it.
     """
     holders: dict[str, ImageHolder] = {}
     pullers: list[tuple[int, str, ImageHolder]] = []
@@ -77,7 +80,7 @@ def find_sources(tables: Tables, task: Task) -> ImageSourceList:
     first = min(pullers, default=None, key=lambda candidate: candidate[:2])
     if first is None or first[2].node == task.node_id:
         return ImageSourceList()
-    return ImageSourceList(nodes=(first[2],), soon=True)
+    return ImageSourceList(nodes=(first[2],), is_pulling=True)
 
 
 def _list_holders(tables: Tables, task: Task) -> Iterator[tuple[Task, ImageHolder]]:

@@ -297,8 +297,8 @@ class TaskStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
     """One run of a container.
 
-    `slot` is 0 in global services. `moves` requests a start-first replacement on another node.
-    `metered` enables load measurement.
+    `slot` is 0 in global services. `is_relocating` requests a start-first replacement on another
+    node. `metered` enables load measurement.
     """
 
     KIND = "task"
@@ -316,7 +316,7 @@ class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
     endpoint: ServiceEndpoint | None = None
     job_iteration: int | None = None
     generic_resources: tuple[GenericResource, ...] = ()
-    moves: bool = False
+    is_relocating: bool = msgspec.field(name="moves", default=False)
     metered: bool = False
 
     @property
@@ -369,13 +369,13 @@ class ContentRevision(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 class File(Object, frozen=True, kw_only=True, omit_defaults=True):
     """The base of secrets and configs.
 
-    `spec.Data` is the content revision numbered `edition`, current since `since_ns`. `earlier` has
-    the previous revisions, newest first. Tasks get `signal` after a content update.
+    `revision` numbers the content in `spec.Data`, which is current since `since_ns`.
+    `previous_revisions` is ordered newest first. Tasks get `signal` after a content update.
     """
 
-    edition: int = 1
+    revision: int = msgspec.field(name="edition", default=1)
     since_ns: int = 0
-    earlier: tuple[ContentRevision, ...] = ()
+    previous_revisions: tuple[ContentRevision, ...] = msgspec.field(name="earlier", default=())
     signal: str = ""
 
 
@@ -400,13 +400,13 @@ class Config(File, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class VolumeCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A complete copy of a volume; `mark` is the copy's id, and `taken_ns` its time.
+    """A complete copy of a volume, made at `taken_ns`.
 
     `task_id` is the task that it was made for, or "" for a copy by `volume send`, which is
     retained.
     """
 
-    mark: str
+    copy_id: str = msgspec.field(name="mark")
     taken_ns: int
     task_id: str = ""
 
@@ -414,19 +414,19 @@ class VolumeCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Volume(Object, frozen=True, kw_only=True, omit_defaults=True):
     """The location of a volume that moves with its task.
 
-    `node_id` has the newest content, received as the copy with the id `mark` ("" if created there).
-    `task_id` claimed the volume last. `copies` is keyed by node id. `given_up` lists nodes whose
-    content `move=force` abandoned.
+    `node_id` has the newest content, received as the copy `copy_id` ("" if created
+    there). `task_id` claimed the volume last. `copies` is keyed by node id. `abandoned_nodes` lists
+    nodes whose content `move=force` abandoned.
     """
 
     KIND = "volume"
 
     name: str
     node_id: str
-    mark: str = ""
+    copy_id: str = msgspec.field(name="mark", default="")
     task_id: str = ""
     copies: dict[str, VolumeCopy] = {}
-    given_up: tuple[str, ...] = ()
+    abandoned_nodes: tuple[str, ...] = msgspec.field(name="given_up", default=())
 
     @property
     def unique_name(self) -> str | None:

@@ -58,29 +58,29 @@ class VolumeRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """A request about a volume.
 
     `version` is the record's version as the caller knows it. `node` is the other end of a transfer.
-    `mark` is the id of the caller's copy of the volume.
+    `copy_id` is the id of the caller's copy of the volume.
     """
 
     volume: str
     task: str = ""
     node: str = ""
     version: int = 0
-    mark: str = ""
+    copy_id: str = msgspec.field(name="mark", default="")
 
 
 class VolumeFetchSource(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The node to fetch a volume from.
 
-    `source` is "" if the volume is on the caller's node or on no node yet. `mark` identifies the
-    copy that the local volume must be. `why` explains an unavailable volume.
+    `source` is "" if the volume is on the caller's node or on no node yet. `copy_id` identifies the
+    copy that the local volume must be. `reason` explains an unavailable volume.
     """
 
     version: int = 0
     source: str = ""
     source_name: str = ""
     addr: str = ""
-    mark: str = ""
-    why: str = ""
+    copy_id: str = msgspec.field(name="mark", default="")
+    reason: str = msgspec.field(name="why", default="")
 
 
 class VolumePeer(msgspec.Struct, frozen=True, kw_only=True):
@@ -114,24 +114,26 @@ class VolumeLocator:
     def locate(self, node_id: str, request: VolumeRequest) -> VolumeFetchSource:
         """Return where the caller's task gets its volume, with the record's version.
 
-        `source` is "" if the volume is on the caller's node or on none. Sets `why` instead if the
-        volume is unavailable or its node's version cannot send it. Raises ObjectMissing unless the
-        task is the caller's, is desired, and has this moving volume.
+        `source` is "" if the volume is on the caller's node or on none. Sets `reason` instead if
+        the volume is unavailable or its node's version cannot send it. Raises ObjectMissing unless
+        the task is the caller's, is desired, and has this moving volume.
         """
         task, mode = self._get_task(node_id, request)
         location = locate_volume(self._store.tables, task, request.volume, mode)
         record = self._store.tables.find_named(Volume, request.volume)
         version = record.version if record is not None else 0
         if location.unavailable_reason:
-            return VolumeFetchSource(version=version, why=location.unavailable_reason)
+            return VolumeFetchSource(version=version, reason=location.unavailable_reason)
         if location.node_id in {"", node_id}:
-            recorded_mark = record.mark if record is not None and record.node_id == node_id else ""
-            return VolumeFetchSource(version=version, mark=location.copy_id or recorded_mark)
+            recorded_mark = (
+                record.copy_id if record is not None and record.node_id == node_id else ""
+            )
+            return VolumeFetchSource(version=version, copy_id=location.copy_id or recorded_mark)
         source = self._store.tables.find(Node, location.node_id)
         if source is None or not get_exchange_address(source):
             name = get_node_name(source) if source else location.node_id
             reason = f"volume {request.volume} is on node {name}, whose version can't send it"
-            return VolumeFetchSource(version=version, why=reason)
+            return VolumeFetchSource(version=version, reason=reason)
         return VolumeFetchSource(
             version=version,
             source=source.id,
@@ -159,7 +161,7 @@ class VolumeLocator:
             holder_id: copy for holder_id, copy in volume.copies.items() if holder_id != node_id
         }
         previous_node = tables.find(Node, volume.node_id)
-        abandoned_nodes = set(volume.given_up) - {node_id}
+        abandoned_nodes = set(volume.abandoned_nodes) - {node_id}
         if volume.node_id != node_id and (
             previous_node is None or previous_node.status.state == NodeState.DOWN
         ):
@@ -167,10 +169,10 @@ class VolumeLocator:
         changed = replace(
             volume,
             node_id=node_id,
-            mark=request.mark or volume.mark,
+            copy_id=request.copy_id or volume.copy_id,
             task_id=task.id,
             copies=copies,
-            given_up=tuple(sorted(abandoned_nodes)),
+            abandoned_nodes=tuple(sorted(abandoned_nodes)),
         )
         return await self._store.apply(Update(changed))
 
@@ -217,7 +219,7 @@ class VolumeLocator:
         # This copy must sort as the newest, even if the clock was ahead for the others.
         min_times_ns = [copy.taken_ns + 1 for copy in volume.copies.values()] if volume else []
         taken_ns = max([gotime.now_ns(), *min_times_ns])
-        copy = VolumeCopy(mark=request.mark, taken_ns=taken_ns, task_id=request.task)
+        copy = VolumeCopy(copy_id=request.copy_id, taken_ns=taken_ns, task_id=request.task)
         if volume is None:
             new = Volume(
                 id=generate_id(), name=request.volume, node_id=owner_id, copies={node_id: copy}
@@ -278,7 +280,7 @@ class VolumeLocator:
 
         A volume is outdated if another node has it, unless the caller's copy came from `volume
         send` or belongs to a desired task. Old content is retained until the new task runs.
-        RENAME_OUTDATED applies if the caller is in the volume's `given_up`.
+        RENAME_OUTDATED applies if the caller is in the volume's `abandoned_nodes`.
         """
         tables = self._store.tables
         outdated = {}
@@ -302,7 +304,9 @@ class VolumeLocator:
                     if holder_id != node_id
                 }
                 await self._store.apply(Update(replace(volume, copies=other_copies)))
-            outdated[name] = RENAME_OUTDATED if node_id in volume.given_up else REMOVE_OUTDATED
+            outdated[name] = (
+                RENAME_OUTDATED if node_id in volume.abandoned_nodes else REMOVE_OUTDATED
+            )
         return outdated
 
     async def record_offer(self, node_id: str, request: VolumeRequest) -> VolumePeer:

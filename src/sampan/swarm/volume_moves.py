@@ -150,7 +150,7 @@ def locate_volume(tables: Tables, task: Task, name: str, mode: str) -> VolumeLoc
             owner_id, unavailable_reason=f"{reason}, and no other node has a copy"
         )
     newest = max(live_copies, key=lambda node_id: live_copies[node_id].taken_ns)
-    return VolumeLocation(newest, copy_id=live_copies[newest].mark)
+    return VolumeLocation(newest, copy_id=live_copies[newest].copy_id)
 
 
 def _find_last_node(tables: Tables, task: Task, name: str) -> str:

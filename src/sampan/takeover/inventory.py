@@ -35,8 +35,8 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     """An engine's objects; networks, volumes and containers are as the API shows them.
 
     `sizes` has the bytes of volumes (by name) and of containers' changes (by id). `ids` is the
-    mapping by which `userns-remap` has shifted the owners of its files. `by_systemd` says that
-    the engine uses the systemd cgroup driver.
+    mapping by which `userns-remap` has shifted the owners of its files. `uses_systemd_driver` says
+    that the engine uses the systemd cgroup driver.
     """
 
     images: list[ImageItem]
@@ -46,7 +46,7 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     sizes: dict[str, int]
     default_runtime: str = ""
     ids: IdMap | None = None
-    by_systemd: bool = False
+    uses_systemd_driver: bool = msgspec.field(name="by_systemd", default=False)
 
     @property
     def running(self) -> list[Json]:
@@ -95,7 +95,8 @@ def read_inventory(client: Client) -> Inventory:
         sizes=sizes,
         default_runtime=info.get("DefaultRuntime") or "",
         ids=find_userns_remap(info),
-        by_systemd=info.get("CgroupDriver") == "systemd" and info.get("CgroupVersion") == "2",
+        uses_systemd_driver=info.get("CgroupDriver") == "systemd"
+        and info.get("CgroupVersion") == "2",
     )
 
 

@@ -39,9 +39,10 @@ class TakeOverStage(StrEnum):
 class TakeOverJournal(msgspec.Struct, kw_only=True):
     """The progress of a migration. `images` and `containers` map Docker's ids to ours.
 
-    `volumes` has the volumes that the migration made, and whether all their data is there. `filled`
-    has the IDs of the new containers that received the old ones' changed files, and `started` of
-    those that were started. `old` is the inventory of the engine that was stopped last.
+    `volumes` has the volumes that the migration made, and whether all their data is there.
+    `files_copied` has the IDs of the new containers that received the old ones' changed files, and
+    `started` of those that were started. `old` is the inventory of the engine that was stopped
+    last.
     """
 
     stage: TakeOverStage = TakeOverStage.PREPARING
@@ -49,14 +50,17 @@ class TakeOverJournal(msgspec.Struct, kw_only=True):
     volumes: dict[str, bool] = {}
     networks: list[str] = []
     containers: dict[str, str] = {}
-    filled: list[str] = []
+    files_copied: list[str] = msgspec.field(name="filled", default_factory=list)
     started: list[str] = []
-    arrived: bool = False  # set once everything was migrated; our copies are then authoritative
+    # Set once everything was migrated; our copies are then authoritative.
+    is_migrated: bool = msgspec.field(name="arrived", default=False)
     old: Inventory | None = None
     docker: Inventory | None = None  # Docker's inventory at the switch, which locates its data
     service: str = ""  # what ran dockerd: systemd, openrc or nothing
-    handed: bool = False  # when migrating back: dockerd may run, and owns its files again
-    unmoved: list[str] = []  # when migrating back: containers that ran in Docker but never here
+    # When migrating back: dockerd may run, and owns its files again.
+    is_handed_back: bool = msgspec.field(name="handed", default=False)
+    # When migrating back: containers that ran in Docker but never here.
+    unmigrated: list[str] = msgspec.field(name="unmoved", default_factory=list)
     settings: dict[str, str] = {}  # files written for this engine, with their text
 
     @property
@@ -144,10 +148,10 @@ class JournalFile:
 
         Doesn't save the journal. Does nothing once containers here have used the copies.
         """
-        if self.data.started or self.data.arrived:
+        if self.data.started or self.data.is_migrated:
             return
         self.data.volumes = dict.fromkeys(self.data.volumes, False)
-        self.data.filled = []
+        self.data.files_copied = []
         self.clear_archives()
 
     def locate_archive(self, object_id: str) -> Path:

@@ -154,7 +154,7 @@ class DockerMigration:
         recreator.start(data.source.running)
         if not recreator.failures:
             data.stage = TakeOverStage.MOVED
-            data.arrived = True
+            data.is_migrated = True
             self.journal.save()
             self.journal.clear_archives()
         return recreator.failures

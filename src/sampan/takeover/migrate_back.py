@@ -133,17 +133,17 @@ class ReverseMigration:
         assert data.docker is not None
         data.old = inventory
         data.stage = TakeOverStage.RETURNING
-        data.unmoved = [
+        data.unmigrated = [
             container["Id"]
             for container in data.docker.running
             if not explain_unmovable_container(container)
             and data.containers.get(container["Id"]) not in data.started
         ]
         data.volumes = {name: False for name, is_complete in data.volumes.items() if is_complete}
-        data.filled = [
+        data.files_copied = [
             docker_id
             for docker_id, sampan_id in data.containers.items()
-            if sampan_id not in data.filled
+            if sampan_id not in data.files_copied
         ]
         data.started = []
         self._journal.save()
@@ -204,10 +204,10 @@ class ReverseMigration:
         """
         data = self._journal.data
         remove_written_settings(data.settings)
-        if not data.handed:
+        if not data.is_handed_back:
             self._copy_volumes_back()
             self._copy_changes_back()
-            data.handed = True
+            data.is_handed_back = True
             self._journal.save()
         if is_other_engine(self._docker, self._sampan):
             return
@@ -245,7 +245,7 @@ class ReverseMigration:
         for container in data.docker.containers:
             docker_id = container["Id"]
             current = by_id.get(data.containers.get(docker_id, ""))
-            if current is None or docker_id in data.filled:
+            if current is None or docker_id in data.files_copied:
                 continue
             target = layers.read_upper_path(container)
             if layers.read_upper_path(current) is None or target is None:
@@ -257,7 +257,7 @@ class ReverseMigration:
                 layers.copy_upper(current, target, lambda _: None, owners)
             if container.get("LogPath"):
                 layers.copy_logs(current, Path(container["LogPath"]).parent)
-            data.filled.append(docker_id)
+            data.files_copied.append(docker_id)
             self._journal.save()
 
     def finish(self) -> int:
@@ -296,7 +296,7 @@ class ReverseMigration:
         recreator.start(data.source.running)
         assert data.docker is not None
         unmoved = [
-            container for container in data.docker.containers if container["Id"] in data.unmoved
+            container for container in data.docker.containers if container["Id"] in data.unmigrated
         ]
         failures = recreator.failures + start_containers(
             self._docker, unmoved, self._report.print_line

@@ -247,7 +247,7 @@ class ObjectRecreator:
         Also copies in Compose's configs and secrets again. If the new upper directory can't be
         found, prints a notice and copies only the logs.
         """
-        filled = self._journal.data.filled
+        filled = self._journal.data.files_copied
         if new_id in filled:
             return
         new_container = self._client.get(f"/containers/{new_id}/json")
@@ -295,7 +295,7 @@ class ObjectRecreator:
         started = self._journal.data.started
         for container in sort_to_start(containers):
             new_id = self._container_ids.get(container["Id"])
-            is_complete = new_id in self._journal.data.filled
+            is_complete = new_id in self._journal.data.files_copied
             if new_id and is_complete and new_id not in started:
                 name = get_container_name(container)
                 self._run_step(f"container {name}", partial(self._start, new_id, container))

@@ -9,7 +9,7 @@ Writing copy.json commits a copy once its tree is on disk; an earlier interrupti
 previous copy. A copy that became the volume's content is the base of the next incremental transfer,
 as long as the volume is unchanged.
 
-A `mark` is the ID of one transfer. All methods block. Callers serialize the operations on each
+A `copy_id` is the ID of one transfer. All methods block. Callers serialize the operations on each
 volume.
 """
 
@@ -33,18 +33,18 @@ MOVING_DIRECTORY = ".moving"
 class ReceivedCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A received copy.
 
-    `mark` is the ID of its transfer, and `placed_ns` is when it was installed as the volume's
+    `copy_id` is the ID of its transfer, and `installed_ns` is when it was installed as the volume's
     content, 0 until then.
     """
 
-    mark: str
-    placed_ns: int = 0
+    copy_id: str = msgspec.field(name="mark")
+    installed_ns: int = msgspec.field(name="placed_ns", default=0)
 
 
 class _SentRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The last transfer to a node: its ID (`mark`), and the files' signatures by path."""
+    """The last transfer to a node: its ID (`copy_id`), and the files' signatures by path."""
 
-    mark: str
+    copy_id: str = msgspec.field(name="mark")
     signatures: dict[str, int]
 
 
@@ -88,14 +88,14 @@ class VolumeCopyStore:
         copy = self.find(name)
         if copy is None:
             return ""
-        if not copy.placed_ns:
-            return copy.mark if (self._get_directory(name) / copy.mark).is_dir() else ""
+        if not copy.installed_ns:
+            return copy.copy_id if (self._get_directory(name) / copy.copy_id).is_dir() else ""
         data = self._volumes.mountpoint(name)
-        changes = (file_stat.st_ctime_ns > copy.placed_ns for _, file_stat in walk_tree(data))
-        return copy.mark if data.is_dir() and not any(changes) else ""
+        changes = (file_stat.st_ctime_ns > copy.installed_ns for _, file_stat in walk_tree(data))
+        return copy.copy_id if data.is_dir() and not any(changes) else ""
 
-    def receive(self, name: str, mark: str, base: str, source: BlockingSource) -> None:
-        """Receive the copy `mark`, sharing unchanged files with the copy `base`.
+    def receive(self, name: str, copy_id: str, base: str, source: BlockingSource) -> None:
+        """Receive the copy `copy_id`, sharing unchanged files with the copy `base`.
 
         Tracks the volume, and replaces the previous copy without installing the new one. Raises
         DataLoss, InvalidArgument or OSError, and then leaves the previous copy unchanged.
@@ -106,9 +106,9 @@ class VolumeCopyStore:
         self._remove_stale_trees(name, copy)
         base_tree = None
         if base and copy is not None:
-            placed_ns = copy.placed_ns
-            base_tree = self._volumes.mountpoint(name) if placed_ns else directory / copy.mark
-        tree = directory / mark
+            installed_ns = copy.installed_ns
+            base_tree = self._volumes.mountpoint(name) if installed_ns else directory / copy.copy_id
+        tree = directory / copy_id
         tree.mkdir(mode=0o700)
         try:
             read_tree(source, tree, base_tree)
@@ -116,7 +116,7 @@ class VolumeCopyStore:
         except BaseException:
             remove_tree(tree)
             raise
-        self._write_record(name, ReceivedCopy(mark=mark))
+        self._write_record(name, ReceivedCopy(copy_id=copy_id))
         self._remove_stale_trees(name, self.find(name))
 
     def install(self, name: str) -> None:
@@ -125,12 +125,12 @@ class VolumeCopyStore:
         Creates the volume if needed. Does nothing if there is no copy, or it is already installed.
         """
         copy = self.find(name)
-        if copy is None or copy.placed_ns:
+        if copy is None or copy.installed_ns:
             return
-        tree = self._get_directory(name) / copy.mark
+        tree = self._get_directory(name) / copy.copy_id
         if tree.is_dir():  # else a crash happened between these two steps
             self._volumes.replace(name, tree)
-        self._write_record(name, ReceivedCopy(mark=copy.mark, placed_ns=gotime.now_ns()))
+        self._write_record(name, ReceivedCopy(copy_id=copy.copy_id, installed_ns=gotime.now_ns()))
 
     def drop_copy(self, name: str) -> None:
         """Delete the received copy; the volume is retained."""
@@ -145,17 +145,17 @@ class VolumeCopyStore:
 
     # --- sending ----------------------------------------------------------------------------------
 
-    def send(self, name: str, node: str, mark: str, base: str, out: BlockingSink) -> int:
+    def send(self, name: str, node: str, copy_id: str, base: str, out: BlockingSink) -> int:
         """Write the changes since `base` to `out`; return the bytes of the files sent.
 
         Sends everything unless `base` was the last transfer to this node. Tracks the volume, and
-        records the files' signatures under `mark`, as the base of the next transfer.
+        records the files' signatures under `copy_id`, as the base of the next transfer.
         """
         self.track(name)
         record = self._get_directory(name) / f"sent-{node}"
         sender = TreeSender(self._volumes.mountpoint(name), self._read_signatures(record, base))
         sender.write(out)
-        sent = _SentRecord(mark=mark, signatures=sender.signatures)
+        sent = _SentRecord(copy_id=copy_id, signatures=sender.signatures)
         write_atomic(record, msgspec.msgpack.encode(sent), durable=False)
         return sender.sent_bytes
 
@@ -171,7 +171,7 @@ class VolumeCopyStore:
             sent = msgspec.msgpack.decode(record.read_bytes(), type=_SentRecord)
         except msgspec.DecodeError:  # the record isn't fsynced, so a crash may truncate it
             return {}
-        return sent.signatures if sent.mark == base else {}
+        return sent.signatures if sent.copy_id == base else {}
 
     # --- helpers ----------------------------------------------------------------------------------
 
@@ -185,5 +185,5 @@ class VolumeCopyStore:
     def _remove_stale_trees(self, name: str, retained: ReceivedCopy | None) -> None:
         """Delete all received trees except that of `retained`."""
         for path in list(self._get_directory(name).iterdir()):
-            if path.is_dir() and (retained is None or path.name != retained.mark):
+            if path.is_dir() and (retained is None or path.name != retained.copy_id):
                 remove_tree(path)

@@ -49,7 +49,7 @@ _HOST_DIRECTORIES = {"/", "/etc", "/home", "/root", "/tmp", "/usr", "/var", "/va
 _COMPARISON_KEY = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
 
 
-class SnapshotObstacle(Struct, frozen=True):
+class SnapshotBlocker(Struct, frozen=True):
     """The reason why a volume or bind mount gets no snapshot."""
 
     reason: str
@@ -78,29 +78,29 @@ class LocationSnapshots:
 
     # --- inspecting -------------------------------------------------------------------------------
 
-    def find_obstacle(self, *, apply_limits: bool) -> SnapshotObstacle | None:
+    def find_blocker(self, *, apply_limits: bool) -> SnapshotBlocker | None:
         """Return why no snapshot can be taken; None if one can.
 
-        Obstacles are remote storage, a directory that the host also uses, a nested mount, and less
+        Blockers are remote storage, a directory that the host also uses, a nested mount, and less
         free space than two copies need. With `apply_limits`, the size limits for automatic
         snapshots apply too. Raises OSError.
         """
         location = self._location
         volumes_root = self._store.mountpoint("").parent.resolve()
         if location.is_remote:
-            return SnapshotObstacle("it is on a file server, or on an unresponsive disk")
+            return SnapshotBlocker("it is on a file server, or on an unresponsive disk")
         overlaps_volumes = location.contains(volumes_root) or location.path.is_relative_to(
             volumes_root
         )
         if not location.is_volume and (overlaps_volumes or str(location.path) in _HOST_DIRECTORIES):
-            return SnapshotObstacle("the host also writes to it")
+            return SnapshotBlocker("the host also writes to it")
         with self._open() as opened:
             device = opened.stat().st_dev
             can_reflink = opened.is_dir() and can_clone(opened, volumes_root)
             size_bytes = 0
             for count, file_stat in enumerate(_walk(opened)):
                 if file_stat.st_dev != device:
-                    return SnapshotObstacle("another file system is mounted in it")
+                    return SnapshotBlocker("another file system is mounted in it")
                 if not can_reflink:
                     size_bytes += file_stat.st_blocks * 512
                 if apply_limits and (
@@ -108,9 +108,9 @@ class LocationSnapshots:
                 ):
                     size_limit = format_human_size(MAX_AUTO_SNAPSHOT_BYTES)
                     limits = f"{size_limit} or {MAX_AUTO_SNAPSHOT_FILES:,} files"
-                    return SnapshotObstacle(f"it has over {limits}")
+                    return SnapshotBlocker(f"it has over {limits}")
         if shutil.disk_usage(volumes_root).free <= 2 * size_bytes:  # restoring needs space too
-            return SnapshotObstacle(
+            return SnapshotBlocker(
                 "the disk doesn't have enough free space for it", is_disk_full=True
             )
         return None

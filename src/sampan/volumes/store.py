@@ -14,9 +14,9 @@ that is listed always has its data. Removal renames it first, so that a crash ne
 removed volume's data into the next volume of that name. A pre-existing directory is adopted.
 
 An anonymous volume made for a container has the container's ID as its `owner`, from before the
-container is committed until it is removed without its volumes (`disown`). So a volume whose owner
-doesn't exist is left over from a crash during creation or removal: `sweep` removes it, and nothing
-else.
+container is committed until it is removed without its volumes (`clear_owner`). So a volume whose
+owner doesn't exist is left over from a crash during creation or removal: `sweep` removes it, and
+nothing else.
 
 All methods block; callers run them through `Workers`. Each volume has its own lock, because its
 file server may be unresponsive and a copy may take minutes; the global lock is for documents.
@@ -303,7 +303,7 @@ class VolumeStore:
             fsync_dir(self._root)
             self._documents.remove(name)
 
-    def disown(self, names: Iterable[str]) -> None:
+    def clear_owner(self, names: Iterable[str]) -> None:
         """Let these volumes outlive their container; ignore unknown names."""
         with self._lock:
             changed = {}

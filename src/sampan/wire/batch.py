@@ -4,7 +4,7 @@ from sampan.wire.codec import Wire
 from sampan.wire.containers import CreateRequest
 
 
-class WantedContainer(Wire, frozen=True, kw_only=True):
+class BatchContainer(Wire, frozen=True, kw_only=True):
     """A container to create and start. `After` names earlier ones that must start first."""
 
     Name: str
@@ -16,4 +16,4 @@ class WantedContainer(Wire, frozen=True, kw_only=True):
 class BringUpRequest(Wire, frozen=True, kw_only=True):
     """The containers to create and start in one request."""
 
-    Containers: list[WantedContainer]
+    Containers: list[BatchContainer]

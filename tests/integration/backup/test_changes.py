@@ -95,7 +95,7 @@ def save(session, roots, *, before_reading, before_pause, in_pause, patterns=(),
     groups = [SavedGroup(name=tree.path, trees=[tree]) for tree in trees]
     parent = session.restic.save_stream("earlier", [b"text"], ["earlier"]).snapshot
     reader.save(groups if are_apart else [SavedGroup(name="all", trees=trees)], parent)
-    assert [tree.flaw for tree in trees] == [""] * len(trees)
+    assert [tree.error for tree in trees] == [""] * len(trees)
     return trees
 
 

@@ -22,7 +22,7 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import make_core, open_storage
 from sampan.daemon.instance import derive_instance
-from sampan.daemon.mechanisms import start_mechanisms
+from sampan.daemon.subsystems import start_subsystems
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes
 from sampan.engine.containers.io.rootview import RootViews
@@ -58,7 +58,7 @@ class World:
         storage = open_storage(instance, self.workers)
         self.stack.callback(storage.database.close)
         core = await make_core(config, instance, storage, self.workers, uses_systemd_cgroups=False)
-        self.parts = parts = await start_mechanisms(core, self.stack)
+        self.parts = parts = await start_subsystems(core, self.stack)
         self.database = storage.database
         self.snapshots = storage.snapshots
         self.images = storage.images

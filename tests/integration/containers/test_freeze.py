@@ -88,13 +88,13 @@ async def test_a_freeze_of_the_old_or_new_container_waits_for_the_update(world):
     old = await world.create(*WRITE, name="db")
     new = await world.run(*WRITE, name="other")
     await world.registry.update(
-        new, partial(replace, succession=ReplacementState(ROLE_STOP_FIRST, old, "db"))
+        new, partial(replace, replacement=ReplacementState(ROLE_STOP_FIRST, old, "db"))
     )
     for chosen in (old, new):
         with pytest.raises(Conflict, match="db can't be paused: it is being updated"):
             async with world.shared["claims"].freeze_writers((), [chosen], 0.1):
                 pass
-    await world.registry.update(new, partial(replace, succession=None))
+    await world.registry.update(new, partial(replace, replacement=None))
 
 
 @pytest.mark.parametrize("monitor_thaws", [True, False])

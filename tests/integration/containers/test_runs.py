@@ -206,7 +206,7 @@ async def test_volumes_are_filled_shared_and_removed(world):
     await world.ended(second)
     assert "/etc/passwd\n" in world.log(second)
     assert "Read-only file system" in world.log(second)
-    anonymous = next(mount.name for mount in world.registry.get(first).mounts if mount.own)
+    anonymous = next(mount.name for mount in world.registry.get(first).mounts if mount.is_anonymous)
     await world.remover.remove(first, volumes=True)
     assert world.volume_store.find(anonymous) is not None  # the second still uses it
     await world.remover.remove(second, volumes=True)

@@ -256,7 +256,7 @@ async def test_out_of_memory_is_reported_even_if_nothing_is_killed(bench):
     await asyncio.wait_for(told.wait(), 60)
     with suppress(Conflict):
         await task.kill(signal.SIGKILL)
-    assert (await finish(task)).oom_told
+    assert (await finish(task)).oom_reported
 
 
 async def test_a_monitor_runs_crun_out_of_sealed_memory(bench, tmp_path):

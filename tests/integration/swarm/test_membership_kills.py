@@ -19,8 +19,8 @@ class Copied(MembershipFiles):
     """Keeps a copy of its folder after each write: what a kill at that moment would leave."""
 
     def copy(self):
-        number = len(list(self.folder.parent.glob("copy*")))
-        shutil.copytree(self.folder, self.folder.parent / f"copy{number}")
+        number = len(list(self.directory.parent.glob("copy*")))
+        shutil.copytree(self.directory, self.directory.parent / f"copy{number}")
 
     def save_state(self, state):
         super().save_state(state)

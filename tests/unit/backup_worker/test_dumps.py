@@ -98,7 +98,9 @@ def test_a_writer_that_keeps_running_in_the_background_fails_the_dump(shell, lab
 
 @pytest.mark.parametrize(("labels", "dumped"), [({}, ["db"]), ({BACKUP: "false"}, [])])
 def test_an_ephemeral_container_is_dumped_unless_it_is_excluded(labels, dumped):
-    user = DataUser("db", {BACKUP_DUMP: "postgres", **labels}, [], is_passing=True, is_running=True)
+    user = DataUser(
+        "db", {BACKUP_DUMP: "postgres", **labels}, [], is_ephemeral=True, is_running=True
+    )
     assert list(plan_ephemeral_dumps([user])) == dumped
 
 

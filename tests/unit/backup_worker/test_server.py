@@ -31,7 +31,7 @@ def test_a_worker_reports_nothing_missing():
 
 
 def make_setup(ip):
-    return Mock(server=Mock(guards={"ip": ip}))
+    return Mock(server=Mock(security_settings={"ip": ip}))
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_a_new_machine_may_have_another_address_of_the_same_kind(capsys):
 
 
 def make_engine(**settings):
-    return Mock(server=Mock(guards=_list_security_settings(DaemonConfig(**settings))))
+    return Mock(server=Mock(security_settings=_list_security_settings(DaemonConfig(**settings))))
 
 
 @pytest.mark.parametrize("key", ["iptables", "ip6tables"])

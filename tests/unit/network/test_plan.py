@@ -169,7 +169,7 @@ def test_each_ip_version_selects_its_own_best_gateway():
 
 
 def test_a_network_with_an_unknown_gateway_is_the_last_choice_for_egress():
-    lan = SandboxEndpoint("1", "n1", "a", outside=True)
+    lan = SandboxEndpoint("1", "n1", "a", is_external=True)
     assert find_gateway_endpoint([lan]) is lan
     assert list_default_routes([lan]) == {}
     bridge = SandboxEndpoint("2", "n2", "b", gateway="10.0.0.1")

@@ -72,7 +72,7 @@ def test_a_kill_by_the_health_check_neither_opens_nor_resolves_a_problem():
 
 def test_the_crash_of_an_updates_new_container_is_left_to_the_update():
     new = replace(
-        BOX, name="0123456789ab_box", succession=ReplacementState(ROLE_STOP_FIRST, "old", "box")
+        BOX, name="0123456789ab_box", replacement=ReplacementState(ROLE_STOP_FIRST, "old", "box")
     )
     fact = tell(1, box=new).fact
     assert (fact.Subject, fact.Kind) == ("box", "trial")
@@ -81,7 +81,7 @@ def test_the_crash_of_an_updates_new_container_is_left_to_the_update():
 def test_only_labels_given_at_creation_apply():
     labels = {"org.sampan.alerts": "false", "com.docker.swarm.service.name": "db"}
     own = container(Labels=labels)
-    inherited = replace(own, asked_labels=())
+    inherited = replace(own, explicit_label_names=())
     assert (find_subject(own), tell(1, box=own).is_quiet) == ("db", True)
     assert (find_subject(inherited), tell(1, box=inherited).is_quiet) == ("box", False)
 

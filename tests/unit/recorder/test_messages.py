@@ -102,7 +102,7 @@ async def deliver(alerts, respond, form, *messages):  # noqa: F811
     application = web.Application()
     application.router.add_post("/s3cret-token", handle)
     async with TestServer(application) as server:
-        await alerts.add(AlertReceiver(str(server.make_url("/s3cret-token")), form=form))
+        await alerts.add(AlertReceiver(str(server.make_url("/s3cret-token")), alert_format=form))
         for message in messages:
             alerts.enqueue(message)
         alerts.start_delivery()

@@ -26,7 +26,7 @@ class Site:
         self.route = CheckedRoute("a.test", 80, check_path=check)
         state = SimpleNamespace(pid=1, paused=False, health=None)
         self.members = [
-            SimpleNamespace(id=name, name=name, state=state, kind=None, succession=None)
+            SimpleNamespace(id=name, name=name, state=state, kind=None, replacement=None)
             for name in statuses
         ]
         self.turns = itertools.cycle(statuses)

@@ -41,9 +41,9 @@ async def test_a_site_silenced_by_its_label_is_not_reported_as_responding(shared
 async def begin_stop_first_update(registry):
     """Add the new container of an update whose old container is still shutting down."""
     [old] = registry.list_all()
-    succession = ReplacementState(ROLE_STOP_FIRST, old.id, old.name)
+    replacement = ReplacementState(ROLE_STOP_FIRST, old.id, old.name)
     await registry.add(
-        replace(old, id="b" * 64, name="new", state=RunState(), succession=succession)
+        replace(old, id="b" * 64, name="new", state=RunState(), replacement=replacement)
     )
 
 

@@ -28,7 +28,7 @@ async def test_a_finding_is_one_alert_and_is_resolved_also_after_a_restart(share
         await recorder.refresh()
         findings[0] = ProblemFinding(MIXED.subject, MIXED.summary, "worker is old")
         await recorder.refresh()
-        assert recorder.problems.open[MIXED.subject].fault.Detail == ": worker is old"
+        assert recorder.problems.open[MIXED.subject].failure.Detail == ": worker is old"
 
     async with open_recorder(shared) as recorder:
         findings.clear()

@@ -7,7 +7,7 @@ import pytest
 from sampan.lib.concurrency.thread_streams import stream_from_thread
 from sampan.server import hijack, streams
 from sampan.server.connection import NoResponse
-from sampan.server.outlet import SocketOutlet
+from sampan.server.direct_writer import DirectBodyWriter
 from sampan.server.routes import EngineRoute
 
 PIECE = bytes(100_000)
@@ -34,8 +34,8 @@ class Calls:
             await call.request.read()
 
         async def download(call):
-            outlet = SocketOutlet(call) if call.flag("outlet") else None
-            await streams.send_bytes(call, stream_from_thread(write, outlet), "a/b", outlet=outlet)
+            outlet = DirectBodyWriter(call) if call.flag("outlet") else None
+            await streams.send_bytes(call, stream_from_thread(write, outlet), "a/b", writer=outlet)
 
         async def attach(call):
             stream = await hijack.upgrade(call, tty=True)

@@ -9,7 +9,7 @@ from support.programs import write_script
 
 def advise(monkeypatch, settings):
     monkeypatch.setattr(account, "_read_setting", lambda name: settings.get(name, ""))
-    return account._check_namespaces().remedy.removeprefix("as root: ")
+    return account._check_namespaces().fix.removeprefix("as root: ")
 
 
 def test_ubuntus_restriction_is_lifted_for_this_program_alone(monkeypatch, tmp_path):

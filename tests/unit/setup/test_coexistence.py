@@ -45,4 +45,4 @@ def test_without_a_free_subnet_no_engine_starts(ours, status):
     everything = [ip_network(base) for base, _ in DEFAULT_ADDRESS_POOLS]
     finding = coexistence.check_subnets(everything, has_subnet=ours)
     assert finding.status is status
-    assert ours or "--bip" in finding.remedy
+    assert ours or "--bip" in finding.fix

@@ -27,11 +27,11 @@ def test_without_a_probe_the_kernel_config_is_used(feature, answers, options, st
 
 def test_a_probe_overrides_the_kernel_config_which_suggests_the_fix():
     finding = check_feature(VETH, {"veth": ""}, {})
-    assert (finding.status, finding.found, finding.remedy) == ("ok", "works", "")
+    assert (finding.status, finding.found, finding.fix) == ("ok", "works", "")
     finding = check_feature(VETH, {"veth": "Operation not permitted"}, {"VETH": "y"})
     assert (finding.status, finding.found) == ("missing", "Operation not permitted")
     finding = check_feature(IPVLAN, {"ipvlan": "Unknown device type"}, {"VETH": "y"})
-    assert (finding.status, finding.remedy) == ("optional", "a kernel with CONFIG_IPVLAN")
+    assert (finding.status, finding.fix) == ("optional", "a kernel with CONFIG_IPVLAN")
 
 
 def test_the_configuration_is_read_from_proc_or_boot(tmp_path):

@@ -36,7 +36,7 @@ def test_a_program_is_reported_with_its_version(folder, program, said, status, e
 def test_a_missing_program_gets_an_install_hint(folder):
     results = findings()
     assert results["crun"].status is FindingStatus.MISSING
-    assert results["crun"].remedy == "apt-get install -y --no-install-recommends crun"
+    assert results["crun"].fix == "apt-get install -y --no-install-recommends crun"
     assert results["etcd"].status is FindingStatus.OPTIONAL
     assert results["etcd"].dependency is dependencies.ETCD
 

@@ -32,7 +32,7 @@ class Store(MemoryStore):
 
     def sources(self, asking):
         sources = find_sources(self.tables, asking)
-        return {source.node for source in sources.nodes}, sources.soon
+        return {source.node for source in sources.nodes}, sources.is_pulling
 
 
 @pytest.fixture

@@ -36,15 +36,15 @@ def ask(volume=DATA, **parts):
 
 
 class Places(VolumeLocator):
-    async def take(self, node_id, task_id, mark=""):
+    async def take(self, node_id, task_id, copy_id=""):
         place = self.locate(node_id, ask(task=task_id))
-        await self.claim(node_id, ask(task=task_id, version=place.version, mark=mark))
+        await self.claim(node_id, ask(task=task_id, version=place.version, copy_id=copy_id))
         return place
 
     async def send(self, source, target, name=DATA):
         await self.record_offer(source, ask(name, node=target))
         self.get_offering_peer(target, ask(name, node=source))
-        await self.record_copy(target, ask(name, mark="m", node=source))
+        await self.record_copy(target, ask(name, copy_id="m", node=source))
 
     async def change(self, task_id, **parts):
         await change(self.store, self.store.tables.find(Task, task_id), **parts)
@@ -89,8 +89,8 @@ async def test_a_volume_cannot_be_claimed_while_a_task_uses_it(places):
     with pytest.raises(VolumeBusy, match="still in use by task"):
         await places.take("n2", "t2")
     await places.reach("t1", TaskState.SHUTDOWN)
-    await places.take("n2", "t2", mark="m")
-    assert (places.record.node_id, places.record.mark) == ("n2", "m")
+    await places.take("n2", "t2", copy_id="m")
+    assert (places.record.node_id, places.record.copy_id) == ("n2", "m")
 
 
 async def test_a_copy_fetched_before_another_start_on_the_source_node_is_refused(places):
@@ -99,14 +99,14 @@ async def test_a_copy_fetched_before_another_start_on_the_source_node_is_refused
     await places.store.apply(Create(task("t3", "n1", TaskState.STARTING)))
     await places.take("n1", "t3")
     await places.reach("t3", TaskState.FAILED)
-    late = ask(task="t2", version=seen.version, mark="m")
+    late = ask(task="t2", version=seen.version, copy_id="m")
     with pytest.raises(OutOfDate):
         await places.claim("n2", late)
 
 
 async def test_the_old_content_is_removed_when_the_new_task_runs(places):
     await places.reach("t1", TaskState.SHUTDOWN)
-    await places.take("n2", "t2", mark="m")
+    await places.take("n2", "t2", copy_id="m")
     assert await places.collect_outdated("n1", [DATA]) == {}
     await places.reach("t2", TaskState.RUNNING)
     assert await places.collect_outdated("n1", [DATA]) == {DATA: "remove"}
@@ -117,8 +117,8 @@ async def test_data_abandoned_by_a_forced_move_is_set_aside(places):
     await places.store.apply(Create(task("t4", "n2", TaskState.RUNNING, "force")))
     await places.send("n1", "n2")
     await change(places.store, node("n1"), status=NodeStatus(state=NodeState.DOWN))
-    place = await places.take("n2", "t4", mark="m")
-    assert (place.mark, place.source, places.record.given_up) == ("m", "", ("n1",))
+    place = await places.take("n2", "t4", copy_id="m")
+    assert (place.copy_id, place.source, places.record.abandoned_nodes) == ("m", "", ("n1",))
     assert await places.collect_outdated("n1", [DATA]) == {DATA: "set aside"}
 
 
@@ -128,7 +128,7 @@ async def test_a_requested_copy_is_retained(places):
 
 
 async def test_the_copy_of_an_abandoned_move_is_removed(places):
-    await places.record_copy("n2", ask(task="t2", mark="m", node="n1"))
+    await places.record_copy("n2", ask(task="t2", copy_id="m", node="n1"))
     assert await places.collect_outdated("n2", [DATA]) == {}
     await places.change("t2", desired_state=TaskState.SHUTDOWN)
     assert await places.collect_outdated("n2", [DATA]) == {DATA: "remove"}
@@ -149,14 +149,14 @@ async def test_only_the_node_that_has_the_volume_sends_it(places):
 async def test_a_copy_without_a_task_needs_an_offer(places, name, source):
     before = places.store.tables.all(Volume)
     with pytest.raises(Denied):
-        await places.record_copy("n2", ask(name, mark="m", node=source))
+        await places.record_copy("n2", ask(name, copy_id="m", node=source))
     assert places.store.tables.all(Volume) == before
 
 
 async def test_an_offer_is_valid_once(places):
     await places.send("n1", "n2")
     with pytest.raises(Denied, match="hasn't offered"):
-        await places.record_copy("n2", ask(mark="newer", node="n1"))
+        await places.record_copy("n2", ask(copy_id="newer", node="n1"))
 
 
 @pytest.mark.parametrize(
@@ -175,10 +175,10 @@ async def test_a_previous_task_grants_no_access_to_the_volume(places):
     with pytest.raises(Denied):
         places.check_allowed("n1", ask(task="t2", node="n2"))
     with pytest.raises(NotFound):
-        await places.record_copy("n2", ask(task="t2", mark="m", node="n1"))
+        await places.record_copy("n2", ask(task="t2", copy_id="m", node="n1"))
 
 
 async def test_a_task_does_not_determine_the_location_of_its_volume(places):
     await places.store.apply(Remove(places.record))
-    await places.record_copy("n2", ask(task="t2", mark="m", node="nosuchnode"))
+    await places.record_copy("n2", ask(task="t2", copy_id="m", node="nosuchnode"))
     assert places.record.node_id == "n1"

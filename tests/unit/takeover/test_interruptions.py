@@ -104,11 +104,11 @@ def test_completely_copied_data_is_copied_again_unless_sampan_uses_it(
     used = arrived or bool(started)
     data.stage = TakeOverStage.SWITCHING
     data.volumes = {"data": True}
-    data.filled = ["ours"]
-    data.arrived = arrived
+    data.files_copied = ["ours"]
+    data.is_migrated = arrived
     data.started = started
     moving(monkeypatch, journal, inventory()).stop_docker_containers()
-    assert (journal.data.volumes, bool(journal.data.filled)) == ({"data": used}, used)
+    assert (journal.data.volumes, bool(journal.data.files_copied)) == ({"data": used}, used)
 
 
 def test_paused_containers_remain_paused_after_an_interruption(monkeypatch, journal):

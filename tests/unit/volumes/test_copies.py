@@ -66,7 +66,7 @@ def test_an_interrupted_copy_keeps_the_previous_copy(nodes):
     (first.store.mountpoint("data") / "small").write_text("new")
     with pytest.raises(DataLoss):
         pass_on(first, two, "m2", cut=5 * 512)
-    assert two.copies.find("data").mark == "m1"
+    assert two.copies.find("data").copy_id == "m1"
     two.copies.install("data")
     assert two.read("data", "small") == "old"
 
@@ -77,7 +77,7 @@ def test_a_crash_while_a_copy_is_installed_is_recovered(nodes):
     two.store.replace("data", two.copies._get_directory("data") / "m1")
     two.copies.install("data")
     assert two.read("data", "small") == "old"
-    assert two.copies.find("data").placed_ns
+    assert two.copies.find("data").installed_ns
 
 
 def test_an_installed_volume_is_the_base_of_the_next_copy_while_unchanged(nodes):

@@ -161,16 +161,16 @@ def test_a_process_with_an_open_or_mapped_file_is_found(folder, snapshots, holdi
 
 
 def test_limits_apply_unless_a_snapshot_is_requested_explicitly(snapshots, monkeypatch):
-    assert snapshots.find_obstacle(apply_limits=True) is None
+    assert snapshots.find_blocker(apply_limits=True) is None
     monkeypatch.setattr(location_snapshots, "MAX_AUTO_SNAPSHOT_FILES", 0)
-    assert "it has over 1GB or 0 files" in snapshots.find_obstacle(apply_limits=True).reason
-    assert snapshots.find_obstacle(apply_limits=False) is None
+    assert "it has over 1GB or 0 files" in snapshots.find_blocker(apply_limits=True).reason
+    assert snapshots.find_blocker(apply_limits=False) is None
 
 
 def test_host_system_paths_get_no_snapshot(store, folder):
     for path in ("/", "/etc", str(folder.parent)):
         snapshots = LocationSnapshots(store, resolve_location(store, "", path))
-        assert snapshots.find_obstacle(apply_limits=False).reason == "the host also writes to it"
+        assert snapshots.find_blocker(apply_limits=False).reason == "the host also writes to it"
     assert not any(resolve_location(store, "", path).has_files for path in ("/dev/null", "/run"))
 
 

@@ -139,7 +139,7 @@ def test_only_leftovers_of_missing_containers_are_removed(store, tmp_path):
     living = made(owner="here")
     shared = made(owner="gone")
     kept = made(owner="gone")
-    store.disown([kept, "nosuch"])
+    store.clear_owner([kept, "nosuch"])
     users = {made(), made("data"), made("mine", owner="gone")}  # a name is a user's wish
     (tmp_path / "volumes" / ("f" * 64) / "_data").mkdir(parents=True)  # cut short before its record
     (tmp_path / "volumes" / "backup" / "_data").mkdir(parents=True)

@@ -95,7 +95,7 @@ def select_project(index: BackupIndex, project: str) -> None:
     for group in index.groups:
         trees = [
             *group.trees,
-            *(tree.narrow(inner_tree) for tree in group.trees for inner_tree in tree.inner),
+            *(tree.narrow(inner_tree) for tree in group.trees for inner_tree in tree.nested),
         ]
         selected = [
             tree for tree in trees if users & set(tree.users) or (tree.volume or "/") in volumes
@@ -184,11 +184,11 @@ class EngineRestorer:
         """Restore what is missing from the engine, and start the containers that were running.
 
         With `replace`, existing data is replaced too; a saved swarm is only mentioned. Raises
-        Conflict if security settings are weaker here, unless `unguarded`, or if data to replace is
-        in use. Failures of single objects are recorded as session problems.
+        Conflict if security settings are weaker here, unless `allow_weaker_security`, or if data to
+        replace is in use. Failures of single objects are recorded as session problems.
         """
         self._restore_config()
-        if not self._request.unguarded:
+        if not self._request.allow_weaker_security:
             server.check_security_settings(self._index, self._engine)
         if server.pop_engine_trees(self._index, server.SWARM_COPY):
             send(text="The backup also has a swarm, which `sampan restore --swarm` restores")
@@ -256,7 +256,7 @@ class EngineRestorer:
                 with session.record_errors(name), suppress(UnsafeSymlink):
                     create_parents(self._index.parents, name, create_unrecorded=False)
         with session.record_errors("the domain files"):
-            server.copy_site_files(self._index, self._engine.server.domains_folder)
+            server.copy_site_files(self._index, self._engine.server.domains_dir)
         for image in self._index.task_images:
             with session.record_errors(f"image {image}"):
                 session.ensure_image(self._index, image, tagged=True)
@@ -337,7 +337,7 @@ class EngineRestorer:
             if is_absent and missing not in session.problems:  # otherwise its restore failed
                 problem += f" (if it may be empty: mkdir -p {missing}; sampan start {name})"
             raise Conflict(problem)
-        directory = self._engine.server.domains_folder
+        directory = self._engine.server.domains_dir
         if missing := server.find_missing_site_file(self._index, container, directory):
             raise Conflict(f"not started, since its site would be served without {missing}")
         session.client.post(f"/containers/{name}/start")

@@ -76,7 +76,7 @@ class FileRestorer:
                 if self._should_restore(tree):
                     items.append(self._plan_tree(tree))
                     continue
-            items += self.plan_trees(select_outermost(list(map(tree.narrow, tree.inner))))
+            items += self.plan_trees(select_outermost(list(map(tree.narrow, tree.nested))))
         return items
 
     def _plan_tree(self, tree: SavedTree) -> RestoreItem:
@@ -118,9 +118,9 @@ class FileRestorer:
         inner: list[SavedTree] = []
         for tree in trees:
             has_failed = tree.title in session.problems
-            self.has_data_by_path[tree.path] = not (tree.flaw or has_failed)
+            self.has_data_by_path[tree.path] = not (tree.error or has_failed)
             if has_failed or tree not in pending + done:
-                inner += map(tree.narrow, tree.inner)
+                inner += map(tree.narrow, tree.nested)
         if inner:
             self.restore_trees(select_outermost(inner))
 
@@ -273,9 +273,9 @@ class FileRestorer:
     def _warn_if_incomplete(self, tree: SavedTree) -> None:
         """Warn if the tree wasn't saved completely, or it or a nested source had been emptied."""
         outer = self._index.find_tree(tree.path) or tree
-        if tree.flaw:
-            send(warning=f"Warning: {outer.title} wasn't saved completely: {tree.flaw}")
-        for part in (outer, *outer.inner):
+        if tree.error:
+            send(warning=f"Warning: {outer.title} wasn't saved completely: {tree.error}")
+        for part in (outer, *outer.nested):
             name = part.volume or part.path
             if name in self._index.emptied and (part is outer or tree.contains(part.path)):
                 send(warning=f"Warning: {explain_emptied(name, self._index.emptied[name])}")

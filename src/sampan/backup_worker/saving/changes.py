@@ -133,7 +133,7 @@ class ChangeCopy:
         """Sync the copy with the tree's changes since `first_pass`.
 
         With `skip_recent`, recently copied entries are skipped. Entries that can't be read are
-        omitted, and `finish` records the first as the tree's `flaw`. Raises InsufficientDiskSpace.
+        omitted, and `finish` records the first as the tree's `error`. Raises InsufficientDiskSpace.
         """
         changes = self._find_changes(first_pass, check_abort)
         for path in sorted(self._copied.keys() - changes.keys(), reverse=True):
@@ -291,7 +291,7 @@ class ChangeCopy:
             (self.directory / CHANGED_NAMES).write_text(json.dumps(names))  # escapes any bytes
             self.entries += 2  # that file and its directory
         self._scan.copy_to(self.tree)
-        self.tree.flaw = failure or self._scan.failure
+        self.tree.error = failure or self._scan.failure
 
 
 def _can_update_in_place(old: os.stat_result, new: os.stat_result) -> bool:

@@ -11,7 +11,7 @@ import os
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.backup_worker.model import SavedTree
@@ -33,7 +33,7 @@ _VIRTUAL_FSTYPES = frozenset({"autofs", "overlay", "nsfs", "proc", "sysfs", "dev
 class SourceRecord(Struct, frozen=True):
     """A source as of the last `backup` that has its content. `disks` are mount points.
 
-    `is_passing` means that the source is ephemeral: only `--rm` containers used it. `is_dropped`
+    `is_ephemeral` means that only `--rm` containers used it. `is_dropped`
     means that no container uses it any more.
     """
 
@@ -41,7 +41,7 @@ class SourceRecord(Struct, frozen=True):
     entries: int
     has_data: bool
     backup: str
-    is_passing: bool = False
+    is_ephemeral: bool = field(name="is_passing", default=False)
     is_dropped: bool = False
 
 
@@ -58,7 +58,7 @@ class SourceHistory:
         self._file = directory / "places.json"
         self._records = read_record(self._file, dict[str, SourceRecord])
         self._source_paths = {source.path for source in sources}
-        self._ephemeral_users = {user.name for user in engine.users if user.is_passing}
+        self._ephemeral_users = {user.name for user in engine.users if user.is_ephemeral}
         self._sources = [
             source
             for source in sources
@@ -119,7 +119,7 @@ class SourceHistory:
         for path, record in self._records.items():
             if path[0] != "/" or path in used or is_within(path, excluded_paths):
                 continue
-            is_retained = record.has_data and not record.is_passing and record.backup in backups
+            is_retained = record.has_data and not record.is_ephemeral and record.backup in backups
             should_report = (
                 record.is_dropped or os.path.lexists(path) or set(record.disks) - mounted
             )
@@ -187,7 +187,7 @@ class SourceHistory:
 
 def _index_trees_by_path(trees: Sequence[SavedTree]) -> dict[str, SavedTree]:
     """Return the trees and their nested trees by path."""
-    return {part.path: part for tree in trees for part in (*tree.inner, tree)}
+    return {part.path: part for tree in trees for part in (*tree.nested, tree)}
 
 
 def _list_disks(mount_points: Collection[str], candidates: set[str]) -> set[str]:

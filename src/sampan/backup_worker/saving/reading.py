@@ -67,7 +67,7 @@ class TreeReader:
     def save(self, groups: Sequence[SavedGroup], parent: str) -> None:
         """Save all trees; `parent` is the first snapshot of the last backup, or "".
 
-        A failure after the first pass sets the affected trees' `flaw` instead of raising. Removes
+        A failure after the first pass sets the affected trees' `error` instead of raising. Removes
         the trees that weren't saved from their groups.
         """
         trees = [tree for group in groups for tree in group.trees]
@@ -85,7 +85,7 @@ class TreeReader:
                     self._capture_consistent_state(group, changed)
             except (SampanError, OSError) as error:
                 for tree in changed:
-                    tree.flaw = format_error(error)
+                    tree.error = format_error(error)
         self._save_copies()
         for group in groups:
             group.trees = [tree for tree in group.trees if tree.entries and tree.snapshot]
@@ -145,7 +145,7 @@ class TreeReader:
         updates the tree, decides.
         """
         has_missing_entries = (
-            not tree.flaw and self._first_pass.entries[tree.stored] != tree.entries
+            not tree.error and self._first_pass.entries[tree.stored] != tree.entries
         )
         return tree.path in self._written or has_missing_entries or rescan(tree)
 
@@ -171,7 +171,7 @@ class TreeReader:
     def _copy_changes(self, group: SavedGroup, trees: list[SavedTree]) -> None:
         """Copy the changes, with a final pass in a pause, and queue the copies for `_save_copies`.
 
-        A failed pause sets each tree's `flaw`. Any exception, such as InsufficientDiskSpace,
+        A failed pause sets each tree's `error`. Any exception, such as InsufficientDiskSpace,
         removes the copies.
         """
         copies = [self._take_copy(tree) for tree in trees]
@@ -208,7 +208,7 @@ class TreeReader:
         """Back up the finished copies as one snapshot, and remove them.
 
         Adds the snapshot to `snapshot_ids` and to each tree's `snapshot` and `changes`. A failure
-        sets each tree's `flaw`.
+        sets each tree's `error`.
         """
         copies = self._copies
         self._copies = []
@@ -222,7 +222,7 @@ class TreeReader:
             )
         except SampanError as error:
             for copy in copies:
-                copy.tree.flaw = format_error(error)
+                copy.tree.error = format_error(error)
             return
         finally:
             for copy in copies:
@@ -232,14 +232,14 @@ class TreeReader:
             tree = copy.tree
             tree.snapshot += f"+{result.snapshot}"
             tree.changes = SavedChanges(tree.stored, path)
-            tree.flaw = tree.flaw or result.errors.get(path, "")
+            tree.error = tree.error or result.errors.get(path, "")
             if missing := copy.entries - result.entries[path]:
                 _record_missing_entries(tree, tree.entries - missing)
 
     def _save_during_pause(self, trees: list[SavedTree], pause: WriterPause) -> None:
         """Rescan the trees and back them up directly, while their writers are paused.
 
-        Sets each tree's `entries` to the saved count, and its `flaw` if restic missed entries.
+        Sets each tree's `entries` to the saved count, and its `error` if restic missed entries.
         """
         for tree in trees:
             rescan(tree, pause.check_deadline)
@@ -260,7 +260,7 @@ class TreeReader:
         skipped: Collection[str] = (),
         pause: WriterPause | None = None,
     ) -> ResticBackupResult:
-        """Back up the trees without the `skipped` paths, and set each tree's `snapshot` and `flaw`.
+        """Back up the trees without the `skipped` paths; set each one's `snapshot` and `error`.
 
         Omits trees that don't exist; if none is left, returns an empty result. Adds the snapshot to
         `snapshot_ids`. Raises Unavailable if restic fails, or stalls in or outlasts the `pause`.
@@ -284,13 +284,15 @@ class TreeReader:
         self.snapshot_ids.add(result.snapshot)
         for tree in trees:
             tree.snapshot = result.snapshot
-            tree.flaw = result.errors.get(tree.stored, "")
+            tree.error = result.errors.get(tree.stored, "")
         return result
 
 
 def _record_missing_entries(tree: SavedTree, saved: int) -> None:
-    """Set the tree's entry count to `saved`, and its `flaw` if it has none yet."""
-    tree.flaw = tree.flaw or f"restic has saved {saved} of its {tree.entries} files and directories"
+    """Set the tree's entry count to `saved`, and its `error` if it has none yet."""
+    tree.error = (
+        tree.error or f"restic has saved {saved} of its {tree.entries} files and directories"
+    )
     tree.entries = saved
 
 

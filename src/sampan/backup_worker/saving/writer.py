@@ -229,7 +229,7 @@ class BackupWriter:
         index = self._index
         problems = self._session.problems
         lost = self._record_losses()
-        problems |= {tree.title: tree.flaw for tree in index.trees if tree.flaw}
+        problems |= {tree.title: tree.error for tree in index.trees if tree.error}
         planned = {source.name: source.error for source in self._sources if not source.skip_reason}
         mounted = {
             mount.Source for container in self._containers.values() for mount in container.Mounts
@@ -249,8 +249,8 @@ class BackupWriter:
             if source.error or not tree:
                 reason = source.error or planned.get(source.name) or "it appeared during the backup"
                 unsaved[source.name] = problems[source.title] = reason
-            elif tree.flaw:
-                unsaved[source.name] = tree.flaw
+            elif tree.error:
+                unsaved[source.name] = tree.error
             else:
                 saved.append(source.name)
         volume_names = {volume.Name for volume in engine.volumes} | {
@@ -307,13 +307,13 @@ class BackupWriter:
     def _record_losses(self) -> dict[str, str]:
         """Record emptied and lost sources in the index; map each lost source to the reason.
 
-        A lost source's tree gets a `flaw`, and each emptied source a warning.
+        A lost source's tree gets an `error`, and each emptied source a warning.
         """
         index = self._index
         lost = self._source_history.find_lost(fetch_engine_data(self._session.client))
         for source in self._sources:
             if source.name in lost and (tree := index.find_tree(source.path)):
-                tree.flaw = tree.flaw or lost[source.name]
+                tree.error = tree.error or lost[source.name]
         backups = {backup.short_id for backup in self._engine_snapshots}
         for name, backup in self._source_history.find_emptied(index.trees, backups).items():
             if name not in lost:

@@ -41,12 +41,12 @@ class ExportedStep(msgspec.Struct, frozen=True, kw_only=True):
     """One step in a cache document.
 
     `base` is the parent image's id, or empty for scratch. `config` is the exact JSON whose digest
-    is the image id. The image has the layers of `base` plus `layer`. The field "apart" holds the
-    step's layer key (see keys.CacheKey).
+    is the image id. The image has the layers of `base` plus `layer`. `layer_key` is explained in
+    keys.CacheKey.
     """
 
     key: str
-    apart: str = ""
+    layer_key: str = msgspec.field(name="apart", default="")
     base: str = ""
     config: str
     layer: int | None = None
@@ -88,7 +88,7 @@ def make_cache_document(
             continue
         exported_steps[step.key.digest] = ExportedStep(
             key=step.key.digest,
-            apart=step.key.layer_key,
+            layer_key=step.key.layer_key,
             base=step.key.parts.base,
             config=read_blob(image.id).decode(),
             layer=None if layer is None else indexes[layers[layer.diff_id]],

@@ -68,7 +68,7 @@ class DocumentCache(Struct, frozen=True):
 
     def find_by_layer_key(self, layer_key: str) -> ExportedStep | None:
         """Find the step with this layer key, which ignores the base's config."""
-        return next((step for step in self.document.steps if step.apart == layer_key), None)
+        return next((step for step in self.document.steps if step.layer_key == layer_key), None)
 
 
 class CacheWithImports(CacheView, kw_only=True):

@@ -54,7 +54,7 @@ class CachedStep(msgspec.Struct, frozen=True, kw_only=True):
     used_ns: int
     uses: int = 0
     # The step's inputs when it was built, to explain a later cache miss.
-    before: StepInputs
+    inputs: StepInputs = msgspec.field(name="before")
 
 
 class SolvedStep(msgspec.Struct, frozen=True):
@@ -310,7 +310,7 @@ class BuildCache:
             last_key = self._resolve_lookup_key(f"{_LOCATION_PREFIX}{location}")
             entry = self.find_entry(last_key) if last_key else None
             if entry is not None:
-                previous = entry.before
+                previous = entry.inputs
                 break
         return list_reasons(previous, collect_inputs(key, step))
 
@@ -325,7 +325,7 @@ class BuildCache:
                 image=solved.result.image.id,
                 created_ns=now_ns,
                 used_ns=now_ns,
-                before=collect_inputs(solved.key, solved.step),
+                inputs=collect_inputs(solved.key, solved.step),
             )
             bodies[solved.key.digest] = msgspec.json.encode(entry)
             if solved.key.layer_key:
@@ -366,7 +366,7 @@ class BuildCache:
 def _summarize_entries(documents: Iterable[tuple[str, bytes]]) -> dict[str, CachedStep]:
     """Return the entries among the documents, without their inputs: these may be large."""
     return {
-        key: replace(entry, before=StepInputs(text=entry.before.text, parts=_NO_PARTS))
+        key: replace(entry, inputs=StepInputs(text=entry.inputs.text, parts=_NO_PARTS))
         for key, body in documents
         if ":" not in key and (entry := _decode_entry(body)) is not None
     }

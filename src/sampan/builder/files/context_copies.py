@@ -57,7 +57,7 @@ class _StoredFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A copied file as it is stored, with the bytes of its announcement."""
 
     # The file's `stat` message as the client announced it; the cache key.
-    said: bytes
+    stat_message: bytes
     kind: str
     name: str
     mode: int
@@ -89,7 +89,7 @@ def _encode_file(announcement: bytes, copied: CopiedFile) -> _StoredFile:
     entry = copied.entry
     blob = copied.blob or SpooledFile(0, "")
     return _StoredFile(
-        said=announcement,
+        stat_message=announcement,
         kind=entry.kind.name,
         name=entry.name,
         mode=entry.mode,
@@ -293,9 +293,9 @@ class ContextCopies:
         copy = ContextCopy(store=self, directory=directory, title=title, descriptor=descriptor)
         if index is not None:
             copy.spool_end = os.fstat(copy.descriptor).st_size
-            copy.files = {file.said: file.to_copied_file() for file in index.files}
+            copy.files = {file.stat_message: file.to_copied_file() for file in index.files}
             copy.selections = {
-                name: [index.files[position].said for position in positions]
+                name: [index.files[position].stat_message for position in positions]
                 for name, positions in index.selections.items()
             }
         return copy

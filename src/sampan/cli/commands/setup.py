@@ -37,7 +37,7 @@ COLUMNS: dict[str, Any] = {
     "For": ("FOR", lambda finding: finding.area),
     "Found": ("FOUND", lambda finding: finding.found),
     "Why": ("WHY", lambda finding: finding.why),
-    "Remedy": ("REMEDY", lambda finding: finding.remedy),
+    "Remedy": ("REMEDY", lambda finding: finding.fix),
 }
 DEFAULT_COLUMNS = ("Status", "Name", "For", "Found", "Why")
 
@@ -140,9 +140,9 @@ def _format_advice(findings: Sequence[Finding]) -> str:
     lines = ["", _format_summary(findings)]
     for status in (FindingStatus.MISSING, FindingStatus.UNKNOWN, FindingStatus.OPTIONAL):
         lines += [
-            f"  {finding.name} ({status}): {finding.remedy}"
+            f"  {finding.name} ({status}): {finding.fix}"
             for finding in findings
-            if finding.status is status and finding.remedy and finding.dependency is None
+            if finding.status is status and finding.fix and finding.dependency is None
         ]
     for status in (FindingStatus.MISSING, FindingStatus.OPTIONAL):
         if command := _make_install_command(findings, status):

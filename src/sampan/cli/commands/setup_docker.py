@@ -210,7 +210,7 @@ def _prepare_migration(
     bip = find_bip(inventory.networks) if find_init_system(context.client) else ""
     settings_paths = Path(DOCKER_SETTINGS_PATH), Path(SAMPAN_SETTINGS_PATH)
     settings = plan_settings(
-        *settings_paths, program, bip, uses_systemd_cgroups=inventory.by_systemd
+        *settings_paths, program, bip, uses_systemd_cgroups=inventory.uses_systemd_driver
     )
     if migration.journal.data.stage is TakeOverStage.RETURNED:
         cleanup_question = (
@@ -337,8 +337,8 @@ def migrate_back_to_docker(context: Context, flags: Flags) -> int:
     )
     if stage is not TakeOverStage.RETURNING and not _confirm(context, flags, question):
         return 0
-    # `handed` is set once all changes have been copied back to Docker.
-    if not journal.data.handed:
+    # `is_handed_back` is set once all changes have been copied back to Docker.
+    if not journal.data.is_handed_back:
         migration.shut_down_engine()
     migration.hand_over()
     return _report_outcome(progress, migration.finish(), "Docker runs everything again.", "--back")

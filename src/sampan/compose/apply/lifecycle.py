@@ -30,7 +30,7 @@ class ProjectContainerOperations(LightRecord, frozen=True):
     project: Project | None
     timeout_s: int | None = None
     # The callback for the output of `pre_stop` hooks.
-    heard: HookOutputHandler | None = None
+    on_hook_output: HookOutputHandler | None = None
 
     def run_in_dependency_order(
         self,
@@ -86,7 +86,7 @@ class ProjectContainerOperations(LightRecord, frozen=True):
         """Run the `pre_stop` hooks if the container is running, then stop it."""
         hooks = self._get_hooks(container, "pre_stop")
         with self._report(container, "Stopping", "Stopped"):
-            stop_with_hooks(self.api, container, hooks, self.timeout_s, self.heard)
+            stop_with_hooks(self.api, container, hooks, self.timeout_s, self.on_hook_output)
 
     def restart(self, container: ObservedContainer) -> None:
         """Restart the container between its `pre_stop` (if running) and `post_start` hooks."""

@@ -297,7 +297,7 @@ class _PlanBuilder:
     ) -> bool:
         """Return whether to use a rolling update; warn if one is requested but impossible.
 
-        Only a running container is rolled, and only if the plan starts containers. The obstacles
+        Only a running container is rolled, and only if the plan starts containers. The blockers
         are a new name, a replaced network or volume, replicas that write to one volume without
         `share-volumes`, and namespaces or volumes shared between services.
         """
@@ -316,7 +316,7 @@ class _PlanBuilder:
                 for name in sharers
                 if name not in self._project.services and self._observed.list_replicas(name)
             ]
-        obstacles = {
+        blockers = {
             "its container gets a different name": name != container.name,
             "its network is replaced": service.name in self._list_disconnected(),
             "its volume is replaced": bool(self._replaced_volumes & container.volumes),
@@ -336,12 +336,10 @@ class _PlanBuilder:
                 list_references(replace(service, links=()))
             ),
         }
-        obstacle = next((text for text, applies in obstacles.items() if applies), "")
-        if obstacle:
-            self.warnings.append(
-                f"{service.name} is recreated without a rolling update: {obstacle}"
-            )
-        return not obstacle
+        blocker = next((text for text, applies in blockers.items() if applies), "")
+        if blocker:
+            self.warnings.append(f"{service.name} is recreated without a rolling update: {blocker}")
+        return not blocker
 
     def _add_creation(
         self,

@@ -152,10 +152,10 @@ def plan_uploads(
             if use.kind == SECRET:
                 _check_secret(service, use)
                 copied.add(use.source)
-            elif obstacle := _find_obstacle(project, service, use):
+            elif blocker := _find_blocker(project, service, use):
                 warnings.append(
                     f"{use.source} is not uploaded, "
-                    f"and will be an empty directory on the engine's host: {obstacle}"
+                    f"and will be an empty directory on the engine's host: {blocker}"
                 )
             else:
                 mounted.add(use.source)
@@ -215,7 +215,7 @@ def _format_hidden_directory_warning(use: PathUse) -> str:
     )
 
 
-def _find_obstacle(project: Project, service: ComposeService, use: PathUse) -> str:
+def _find_blocker(project: Project, service: ComposeService, use: PathUse) -> str:
     """Return why a mount is not uploaded, or "". Raises InvalidArgument for a writable file.
 
     A config is always uploaded. Paths outside the project directory, writable directories and
@@ -264,17 +264,17 @@ def _check_secret(service: ComposeService, use: PathUse) -> None:
     """
     tmpfs_targets = [text.partition(":")[0] for text in service.tmpfs]
     tmpfs_targets += [volume.target for volume in service.volumes if volume.type == "tmpfs"]
-    obstacles = {
+    blockers = {
         "a directory can't be copied": Path(use.source).is_dir(),
         "it can't be copied into a read-only container": service.read_only,
         "it can't be copied into a scheduled job": bool(service.schedule),
         "a tmpfs would hide the copy": any(map(Path(use.target).is_relative_to, tmpfs_targets)),
     }
-    for obstacle, applies in obstacles.items():
+    for blocker, applies in blockers.items():
         if applies:
             raise Unsupported(
                 f'service "{service.name}": {_MISSING_ON_HOST} the secret {use.source}, '
-                f"and {obstacle}",
+                f"and {blocker}",
                 hint="put the secret on that host, and use its path there",
             )
 

@@ -43,9 +43,9 @@ class BuilderConfig(Struct, frozen=True):
 
     max_parallelism: int = 0
     # Whether garbage collection of the build cache is enabled.
-    collects: bool = True
+    gc_enabled: bool = True
     # The size limit of the build cache.
-    kept_bytes: int | None = None
+    max_cache_bytes: int | None = None
     policy: tuple[CachePruneOptions, ...] = ()
     entitlements: frozenset[str] = DEFAULT_ALLOWED
 

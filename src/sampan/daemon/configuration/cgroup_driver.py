@@ -29,7 +29,7 @@ def choose_driver(
     config: DaemonConfig,
     find_runtime: Callable[[], str],
     *,
-    find_obstacle: Callable[[CgroupLayout], str] = scopes.find_unavailable_reason,
+    find_blocker: Callable[[CgroupLayout], str] = scopes.find_unavailable_reason,
 ) -> CgroupDriver:
     """Return the configured cgroup driver, or "none" with a warning without access to cgroups.
 
@@ -44,7 +44,7 @@ def choose_driver(
         )
     if config.cgroup_driver != SYSTEMD:
         return CgroupDriver(CGROUPFS)
-    reason = "the engine is rootless" if config.rootless else find_obstacle(CgroupLayout.detect())
+    reason = "the engine is rootless" if config.rootless else find_blocker(CgroupLayout.detect())
     if not reason and not has_systemd_support(runtime := find_runtime()):
         reason = f"{runtime} was built without systemd"
     if not reason:

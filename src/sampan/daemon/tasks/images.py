@@ -105,7 +105,7 @@ class SharedImages(BaseComponent):
             try:
                 await self._pull(client, task, reference, sources.nodes)
             except SampanError as error:
-                if not sources.soon or loop.time() > deadline:
+                if not sources.is_pulling or loop.time() > deadline:
                     log.info(fields("task.image_not_shared", task=task.id, why=error.message))
                     return False
             else:

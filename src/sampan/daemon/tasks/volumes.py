@@ -5,9 +5,9 @@ changes once the source has no writer, and claims the volume. The source serves 
 manager's authorization. `send` gives another node an independent copy. `run` removes content that
 has moved away.
 
-Each pass is atomic (volumes/copies.py), and identified by a random ID, its `mark`. The claim at a
-manager is the commit point: from then on, the local copy is the volume, and this start or the next
-start installs it.
+Each pass is atomic (volumes/copies.py), and identified by a random ID, its `copy_id`. The claim at
+a manager is the commit point: from then on, the local copy is the volume, and this start or the
+next start installs it.
 """
 
 import asyncio
@@ -65,12 +65,12 @@ FULL = b"0"
 class VolumeContentRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A request for a volume's content.
 
-    `mark` is the ID of the new copy, and `base` the ID of the copy that the caller has already.
+    `copy_id` is the ID of the new copy, and `base` the ID of the copy that the caller has already.
     `last` is the final pass: no running container may write to the volume.
     """
 
     volume: str
-    mark: str
+    copy_id: str = field(name="mark")
     task: str = ""
     base: str = ""
     last: bool = False
@@ -114,12 +114,12 @@ class MovingVolumes(BaseComponent):
                 if not location.source:
                     continue  # the task starts with the local content
                 await self._check_no_name_conflict(name)
-                mark = await self._receive(
-                    managers, location, VolumeContentRequest(volume=name, task=task.id, mark="")
+                copy_id = await self._receive(
+                    managers, location, VolumeContentRequest(volume=name, task=task.id, copy_id="")
                 )
-                if mark:
+                if copy_id:
                     request = VolumeRequest(
-                        volume=name, task=task.id, mark=mark, node=location.source
+                        volume=name, task=task.id, copy_id=copy_id, node=location.source
                     )
                     await managers.call(volume_locations.COPIED, request)
 
@@ -132,40 +132,47 @@ class MovingVolumes(BaseComponent):
         for name in map_moving_volumes(task):
             with self._lock(name) as managers:
                 location = await self._locate(managers, name, task)
-                mark = location.mark
+                copy_id = location.copy_id
                 await self._check_no_other_task(name, task)
                 if location.source:
-                    request = VolumeContentRequest(volume=name, task=task.id, mark="", last=True)
-                    mark = await self._receive(managers, location, request)
-                await self._claim(managers, name, task, location, mark)
+                    request = VolumeContentRequest(volume=name, task=task.id, copy_id="", last=True)
+                    copy_id = await self._receive(managers, location, request)
+                await self._claim(managers, name, task, location, copy_id)
 
     async def _locate(self, managers: ManagerCaller, name: str, task: Task) -> VolumeFetchSource:
         """Ask the managers where a task's volume is; raise DependencyNotReady if it must wait."""
         location = await managers.call(
             volume_locations.LOCATE, VolumeRequest(volume=name, task=task.id)
         )
-        if location.why:
-            raise DependencyNotReady(location.why)
+        if location.reason:
+            raise DependencyNotReady(location.reason)
         return location
 
     async def _claim(
-        self, managers: ManagerCaller, name: str, task: Task, location: VolumeFetchSource, mark: str
+        self,
+        managers: ManagerCaller,
+        name: str,
+        task: Task,
+        location: VolumeFetchSource,
+        copy_id: str,
     ) -> None:
-        """Claim a volume for this node, and install the received copy `mark`.
+        """Claim a volume for this node, and install the received copy `copy_id`.
 
         Deletes a copy with another mark. Raises DependencyNotReady on a conflict or if the copy is
         missing.
         """
         copy = await self.workers.run(self.copies.find, name)
-        is_matching_copy = copy is not None and copy.mark == mark
+        is_matching_copy = copy is not None and copy.copy_id == copy_id
         if (
-            mark
-            and location.mark
+            copy_id
+            and location.copy_id
             and not is_matching_copy
             and await self.workers.run(self.copies.is_empty, name)
         ):
             raise DependencyNotReady(f"the copy of volume {name} that this node had is missing")
-        request = VolumeRequest(volume=name, task=task.id, version=location.version, mark=mark)
+        request = VolumeRequest(
+            volume=name, task=task.id, version=location.version, copy_id=copy_id
+        )
         try:
             await managers.call(volume_locations.CLAIM, request)
         except OutOfDate as error:
@@ -189,9 +196,9 @@ class MovingVolumes(BaseComponent):
         unreachable or busy.
         """
         name = request.volume
-        mark = secrets.token_hex(16)
+        copy_id = secrets.token_hex(16)
         base = await self.workers.run(self.copies.find_base, name)
-        full_request = replace(request, mark=mark, base=base)
+        full_request = replace(request, copy_id=copy_id, base=base)
         start_ns = time.monotonic_ns()
         try:
             async with managers.client.download(
@@ -204,7 +211,7 @@ class MovingVolumes(BaseComponent):
                 kind, rest = await _split_first_byte(chunks)
 
                 def read(source: BlockingSource) -> None:
-                    self.copies.receive(name, mark, base if kind == INCREMENTAL else "", source)
+                    self.copies.receive(name, copy_id, base if kind == INCREMENTAL else "", source)
 
                 await thread_streams.stream_to_thread(rest, read)
         except NotFound:
@@ -213,11 +220,11 @@ class MovingVolumes(BaseComponent):
             raise DependencyNotReady(
                 f"volume {name} on node {location.source_name}: {error.message}"
             ) from error
-        took_ms = (time.monotonic_ns() - start_ns) // 1_000_000
+        elapsed_ms = (time.monotonic_ns() - start_ns) // 1_000_000
         log.info(
-            fields("volume.received", volume=name, source=location.source_name, took_ms=took_ms)
+            fields("volume.received", volume=name, source=location.source_name, took_ms=elapsed_ms)
         )
-        return mark
+        return copy_id
 
     # --- the source node --------------------------------------------------------------------------
 
@@ -251,7 +258,7 @@ class MovingVolumes(BaseComponent):
         base = request.base if has_base else ""
 
         def write(out: BlockingSink) -> None:
-            sent_bytes = self.copies.send(name, call.node_id, request.mark, base, out)
+            sent_bytes = self.copies.send(name, call.node_id, request.copy_id, base, out)
             log.info(fields("volume.sent", volume=name, to=call.node_id, bytes=sent_bytes))
 
         async with aclosing(thread_streams.stream_from_thread(write)) as chunks:
@@ -324,15 +331,16 @@ class MovingVolumes(BaseComponent):
             location = VolumeFetchSource(
                 source=source.node, source_name=source.name, addr=source.addr
             )
-            mark = await self._receive(
-                managers, location, VolumeContentRequest(volume=name, mark="")
+            copy_id = await self._receive(
+                managers, location, VolumeContentRequest(volume=name, copy_id="")
             )
-            if not mark:
+            if not copy_id:
                 raise NoSuchVolume(name)
             await self._check_no_writers(name)
             await self.workers.run(self.copies.install, name)
             await managers.call(
-                volume_locations.COPIED, VolumeRequest(volume=name, mark=mark, node=call.node_id)
+                volume_locations.COPIED,
+                VolumeRequest(volume=name, copy_id=copy_id, node=call.node_id),
             )
         return call.respond()
 

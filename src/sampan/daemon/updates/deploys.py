@@ -75,7 +75,7 @@ async def start_deploys(
     )
     await upgrade_histories(journal, core.storage.open_documents("update-unfinished"))
     await service.resume()
-    containers.lifecycle.remover.sparing_rules.append(service.is_changing)
+    containers.lifecycle.remover.prune_exclusions.append(service.is_changing)
     _watch_problems(core, containers, service)
     return service
 

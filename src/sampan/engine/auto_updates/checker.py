@@ -11,7 +11,7 @@ from msgspec import field
 
 from sampan.engine.auto_updates import rules
 from sampan.engine.auto_updates.releases import ReleaseFetcher, read_credentials
-from sampan.engine.auto_updates.rules import Sighting
+from sampan.engine.auto_updates.rules import SeenRelease
 from sampan.engine.auto_updates.watched import WatchedContainer, make_subject_key
 from sampan.engine.containers.record import Container
 from sampan.engine.images.remote.pull import Puller
@@ -62,13 +62,14 @@ class SubjectHistory(msgspec.Struct):
 
     checked_ns: int = 0
     # The releases that were the registry's newest at some check, oldest first.
-    sightings: list[Sighting] = []
+    seen_releases: list[SeenRelease] = field(name="sightings", default_factory=list)
     failures: dict[Digest, str] = {}  # the banned releases, each with the reason
-    untagged: Sighting | None = None  # a release whose tag is yet to move
-    begun_ns: int = 0  # start of an update whose dependants are yet to be restarted
+    untagged: SeenRelease | None = None  # a release whose tag is yet to move
+    # Start of an update whose dependants are yet to be restarted.
+    started_ns: int = field(name="begun_ns", default=0)
     stopped: set[str] = set()  # the replicas that this update has stopped
     # The open error that the user must fix.
-    fault: SubjectError | None = None
+    error: SubjectError | None = field(name="fault", default=None)
     group: str = ""  # the key of the subject's group, which a rename doesn't change
 
     def list_banned(self, cause: BanCause) -> set[Digest]:
@@ -76,7 +77,7 @@ class SubjectHistory(msgspec.Struct):
 
 
 class RegistryResult(msgspec.Struct, frozen=True):
-    newest: Sighting
+    newest: SeenRelease
     allowed_tags: Collection[str]
     advice: str  # a hint for the user if the rule matches no other tag
 
@@ -106,8 +107,8 @@ class ReleaseChecker(BaseComponent, kw_only=True):
         """Load the stored histories that aren't in memory yet, and delete expired ones."""
         for subject, body in await self.workers.run(self.documents.list_all):
             history = msgspec.json.decode(body, type=SubjectHistory)
-            sighted_ns = [sighting.last_ns for sighting in history.sightings]
-            last_ns = max([history.checked_ns, *sighted_ns])
+            seen_ns = [seen_release.last_ns for seen_release in history.seen_releases]
+            last_ns = max([history.checked_ns, *seen_ns])
             if last_ns + HISTORY_RETENTION_NS > gotime.now_ns():
                 self._histories.setdefault(subject, history)
             else:
@@ -154,16 +155,16 @@ class ReleaseChecker(BaseComponent, kw_only=True):
     async def set_error(self, watched: WatchedContainer, error: SubjectError | None) -> None:
         """Set or clear the subject's error, and save the history if that changed it."""
         history = self.get_history(watched)
-        if history.fault != error:
-            history.fault = error
+        if history.error != error:
+            history.error = error
             await self.save(watched)
 
     async def check(
         self, watched: WatchedContainer, cache: RegistryCache
-    ) -> tuple[Sighting | None, str]:
+    ) -> tuple[SeenRelease | None, str]:
         """Query the registry or `cache`; return the next release and why it must wait.
 
-        Without a release, the text is the status or advice about the rule. Records the sighting,
+        Without a release, the text is the status or advice about the rule. Records the release,
         forgets the releases before the running one, and saves the history. Also bans a rolled back
         release, and completes a pending move of the local tag.
         """
@@ -173,36 +174,39 @@ class ReleaseChecker(BaseComponent, kw_only=True):
         if cache_key not in cache:
             cache[cache_key] = await self._query_registry(watched, other_platform)
         result = cache[cache_key]
-        sightings = rules.add_newest(history.sightings, result.newest, result.allowed_tags)
-        history.sightings = sightings
+        seen_releases = rules.add_newest(history.seen_releases, result.newest, result.allowed_tags)
+        history.seen_releases = seen_releases
         await self.handle_rollback(watched)
         running = await self._list_digests(watched, watched.container.image_id)
         if history.untagged and history.untagged.digest in running:
             await self.move_tag(watched, history.untagged)
-        newer = rules.list_newer(sightings, running, watched.container.created_ns)
-        if running and history.sightings is sightings:  # forget the releases before the running one
-            history.sightings = sightings[-len(newer) - 1 :]
+        newer = rules.list_newer(seen_releases, running, watched.container.created_ns)
+        # Forget the releases before the running one.
+        if running and history.seen_releases is seen_releases:
+            history.seen_releases = seen_releases[-len(newer) - 1 :]
         await self.save(watched)
         release, wait_reason = self._choose_release(watched, newer)
         if release is None:
             return None, result.advice or wait_reason
         return release, wait_reason
 
-    async def find_cached_release(self, watched: WatchedContainer) -> tuple[Sighting | None, str]:
+    async def find_cached_release(
+        self, watched: WatchedContainer
+    ) -> tuple[SeenRelease | None, str]:
         """Return the next release and why it must wait, based on earlier checks.
 
         Returns (None, "not checked yet") if no release was ever seen.
         """
         history = self.get_history(watched)
-        if not history.sightings:
+        if not history.seen_releases:
             return None, "not checked yet"
         running = await self._list_digests(watched, watched.container.image_id)
-        newer = rules.list_newer(history.sightings, running, watched.container.created_ns)
+        newer = rules.list_newer(history.seen_releases, running, watched.container.created_ns)
         return self._choose_release(watched, newer)
 
     def _choose_release(
-        self, watched: WatchedContainer, newer: list[Sighting]
-    ) -> tuple[Sighting | None, str]:
+        self, watched: WatchedContainer, newer: list[SeenRelease]
+    ) -> tuple[SeenRelease | None, str]:
         failures = self.get_history(watched).failures
         return rules.choose_release(newer, failures, watched.rule.cooldown_ns, gotime.now_ns())
 
@@ -232,7 +236,9 @@ class ReleaseChecker(BaseComponent, kw_only=True):
             digest = await self.releases.fetch_digest(reference.with_tag(tags[-1]), credentials)
             if digest not in other_platform or len(tags) == 1:
                 now_ns = gotime.now_ns()
-                return RegistryResult(Sighting(tags[-1], digest, now_ns, now_ns), set(tags), advice)
+                return RegistryResult(
+                    SeenRelease(tags[-1], digest, now_ns, now_ns), set(tags), advice
+                )
             tags.pop()
 
     async def _read_credentials(self, name: Reference) -> Credentials:
@@ -246,8 +252,8 @@ class ReleaseChecker(BaseComponent, kw_only=True):
             images = [named.image, *self.images.list_other_platforms(named)] if named else []
             return any(image.id == image_id for image in images)
 
-        sighted = [sighting.digest for sighting in self.get_history(watched).sightings]
-        return await self.workers.run(lambda: set(filter(resolves_to_image, sighted)))
+        seen = [seen_release.digest for seen_release in self.get_history(watched).seen_releases]
+        return await self.workers.run(lambda: set(filter(resolves_to_image, seen)))
 
     async def handle_rollback(self, watched: WatchedContainer) -> None:
         """Ban the release that the container's last change rolled back, and move the tag back.
@@ -283,13 +289,13 @@ class ReleaseChecker(BaseComponent, kw_only=True):
                     return image if is_rolled_back else None
         return None
 
-    async def ban(self, members: list[WatchedContainer], release: Sighting, reason: str) -> None:
+    async def ban(self, members: list[WatchedContainer], release: SeenRelease, reason: str) -> None:
         """Ban the release for each member, and save their histories."""
         for member in members:
             self.get_history(member).failures[release.digest] = reason
             await self.save(member)
 
-    async def pull(self, watched: WatchedContainer, release: Sighting) -> Image:
+    async def pull(self, watched: WatchedContainer, release: SeenRelease) -> Image:
         """Pull a release by digest for the container's platform, and return the image.
 
         Re-raises registry errors: a 429 also starts a backoff, and RemoteManifestNotFound drops the
@@ -305,8 +311,10 @@ class ReleaseChecker(BaseComponent, kw_only=True):
             raise
         except RemoteManifestNotFound:
             history = self.get_history(watched)
-            history.sightings = [
-                sighting for sighting in history.sightings if sighting.digest != release.digest
+            history.seen_releases = [
+                seen_release
+                for seen_release in history.seen_releases
+                if seen_release.digest != release.digest
             ]
             raise
         return await self.workers.run(self.images.resolve, str(pinned), platform)
@@ -319,7 +327,7 @@ class ReleaseChecker(BaseComponent, kw_only=True):
             async for _ in steps:
                 pass
 
-    async def move_tag(self, watched: WatchedContainer, release: Sighting) -> None:
+    async def move_tag(self, watched: WatchedContainer, release: SeenRelease) -> None:
         """Point the local tag at the release, and clear the pending move in the history."""
         await self.tagger.tag(
             f"{watched.reference.name}@{release.digest}", watched.reference.name, release.tag

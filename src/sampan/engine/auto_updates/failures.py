@@ -19,10 +19,10 @@ TRANSIENT_GRACE_S = 86400.0  # after this long, a transient error is reported to
 
 
 class UpdateErrorKind(Enum):
-    OVERTAKEN = auto()  # superseded by a user's command; not an error
-    TOLD = auto()  # already reported by the update's undo
-    PASSING = auto()  # transient; retried soon
-    LASTING = auto()  # permanent; needs the user: a login, a missing tag, a stopped database
+    SUPERSEDED = auto()  # by a user's command; not an error
+    REPORTED = auto()  # already reported by the update's undo
+    TRANSIENT = auto()  # retried soon
+    PERMANENT = auto()  # needs the user: a login, a missing tag, a stopped database
 
 
 def classify_error(error: SampanError) -> UpdateErrorKind:
@@ -34,25 +34,25 @@ def classify_error(error: SampanError) -> UpdateErrorKind:
     """
     match error:
         case NoSuchContainer() | RemovalInProgress() | AlreadyReplacing() | ChangeCancelled():
-            return UpdateErrorKind.OVERTAKEN
+            return UpdateErrorKind.SUPERSEDED
         case ReplaceFailed() | MigrationFailed() | UpdateCancelled():
-            return UpdateErrorKind.TOLD
+            return UpdateErrorKind.REPORTED
         case Unavailable() | Unreachable() | ProjectChanged():
-            return UpdateErrorKind.PASSING
+            return UpdateErrorKind.TRANSIENT
         case NoSuchImage():  # a prune may come between a pull and the image's use
-            return UpdateErrorKind.PASSING
+            return UpdateErrorKind.TRANSIENT
         case HoldInterrupted() | DataClaimed():  # a user's command has invalidated the snapshot
-            return UpdateErrorKind.PASSING
+            return UpdateErrorKind.TRANSIENT
         case ErrorResponse() if error.status == 429 or error.status >= 500:
-            return UpdateErrorKind.PASSING
+            return UpdateErrorKind.TRANSIENT
         case _:
-            return UpdateErrorKind.LASTING
+            return UpdateErrorKind.PERMANENT
 
 
 def is_problem(kind: UpdateErrorKind, duration_s: float) -> bool:
     """Return whether to report the error: if LASTING, or PASSING for `TRANSIENT_GRACE_S`."""
-    return kind is UpdateErrorKind.LASTING or (
-        kind is UpdateErrorKind.PASSING and duration_s >= TRANSIENT_GRACE_S
+    return kind is UpdateErrorKind.PERMANENT or (
+        kind is UpdateErrorKind.TRANSIENT and duration_s >= TRANSIENT_GRACE_S
     )
 
 

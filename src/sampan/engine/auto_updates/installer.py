@@ -296,7 +296,7 @@ def list_dependents_to_restart(
 
 def _is_serving(container: Container) -> bool:
     """Return whether the container is running, not paused, and not part of a replacement."""
-    return container.state.running and not (container.state.paused or container.succession)
+    return container.state.running and not (container.state.paused or container.replacement)
 
 
 def _make_dependency(service: TargetService) -> TargetDependency:

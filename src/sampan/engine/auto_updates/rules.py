@@ -1,8 +1,8 @@
 """The labels of automatic updates, and the choice of a release. Pure.
 
-A *sighting* is a release that the engine saw as the newest one. The sightings of a service are kept
-in their order, so that the newest one that has outlasted the cooldown can be installed, however
-many have followed it.
+The engine records each release that it has seen as a service's newest one. They are kept in their
+order, so that the newest one that has outlasted the cooldown can be installed, however many have
+followed it.
 """
 
 import re
@@ -33,7 +33,7 @@ class UpdateRule(Struct, frozen=True):
     window: str
 
 
-class Sighting(Struct, frozen=True):
+class SeenRelease(Struct, frozen=True):
     """A release seen in the registry, with the first and last time at which it was the newest."""
 
     tag: str
@@ -94,46 +94,50 @@ def _read_minute(match: re.Match[str], group: int) -> int:
 
 
 def add_newest(
-    sightings: Sequence[Sighting], newest: Sighting, tags: Collection[str]
-) -> list[Sighting]:
+    seen_releases: Sequence[SeenRelease], newest: SeenRelease, tags: Collection[str]
+) -> list[SeenRelease]:
     """Add the newest release, and drop withdrawn ones: tags not in `tags`, and reverted pushes.
 
-    A release that was seen before keeps its `first_ns`, and later sightings are dropped. A cooldown
+    A release that was seen before keeps its `first_ns`, and later releases are dropped. A cooldown
     restarts if a wrong clock has dated its start in the future.
     """
     now_ns = newest.last_ns
-    retained: list[Sighting] = []
-    for sighting in sightings:
-        if sighting.tag not in tags:
+    retained: list[SeenRelease] = []
+    for seen_release in seen_releases:
+        if seen_release.tag not in tags:
             continue
-        first_ns = now_ns if is_in_future(sighting.first_ns, now_ns) else sighting.first_ns
-        if sighting.tag == newest.tag and sighting.digest == newest.digest:
+        first_ns = now_ns if is_in_future(seen_release.first_ns, now_ns) else seen_release.first_ns
+        if seen_release.tag == newest.tag and seen_release.digest == newest.digest:
             return [*retained, replace(newest, first_ns=first_ns)]
-        last_ns = sighting.last_ns if first_ns == sighting.first_ns else now_ns
-        retained.append(replace(sighting, first_ns=first_ns, last_ns=last_ns))
+        last_ns = seen_release.last_ns if first_ns == seen_release.first_ns else now_ns
+        retained.append(replace(seen_release, first_ns=first_ns, last_ns=last_ns))
     return [*retained, newest]
 
 
 def list_newer(
-    sightings: Sequence[Sighting], running: Collection[str], created_ns: int
-) -> list[Sighting]:
+    seen_releases: Sequence[SeenRelease], running: Collection[str], created_ns: int
+) -> list[SeenRelease]:
     """Return the releases that came after a container's image, which has the digests `running`.
 
     If that image was never sighted, returns the releases seen since the container's creation, and
     always the newest.
     """
     positions = [
-        position for position, sighting in enumerate(sightings) if sighting.digest in running
+        position
+        for position, seen_release in enumerate(seen_releases)
+        if seen_release.digest in running
     ]
     if positions:
-        return list(sightings[positions[-1] + 1 :])
-    recent = [sighting for sighting in sightings[:-1] if sighting.last_ns >= created_ns]
-    return [*recent, *sightings[-1:]]
+        return list(seen_releases[positions[-1] + 1 :])
+    recent = [
+        seen_release for seen_release in seen_releases[:-1] if seen_release.last_ns >= created_ns
+    ]
+    return [*recent, *seen_releases[-1:]]
 
 
 def choose_release(
-    newer: Sequence[Sighting], failures: Mapping[Digest, str], cooldown_ns: int, now_ns: int
-) -> tuple[Sighting | None, str]:
+    newer: Sequence[SeenRelease], failures: Mapping[Digest, str], cooldown_ns: int, now_ns: int
+) -> tuple[SeenRelease | None, str]:
     """Return a release and the reason not to install it, which is "" if it is due now.
 
     The release is the newest unbanned one whose cooldown has passed, or else the oldest that waits,

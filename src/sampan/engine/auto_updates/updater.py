@@ -1,6 +1,6 @@
 """Update the images of containers that have the label `org.sampan.update`.
 
-    query the registry -> record sighting -> choose -> pull by digest -> install -> move the tag
+    query the registry -> record release -> choose -> pull by digest -> install -> move the tag
 
 The installation is a stored change (engine/deploys). The local tag moves only after the first
 switch, so it never names an image that failed or is still cooling down.
@@ -30,7 +30,7 @@ from sampan.engine.auto_updates.checker import (
 )
 from sampan.engine.auto_updates.failures import UpdateErrorKind
 from sampan.engine.auto_updates.installer import MigrationFailed, PulledRelease, ReleaseInstaller
-from sampan.engine.auto_updates.rules import Sighting
+from sampan.engine.auto_updates.rules import SeenRelease
 from sampan.engine.auto_updates.watched import WatchedContainer, read_watched
 from sampan.engine.causes import AUTOMATIC_UPDATE, caused_by
 from sampan.engine.containers.operation import ContainerOperation
@@ -141,7 +141,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         await self._loaded.wait()
         findings = {}
         for watched in self._list_watched():
-            subject_error = self.checker.get_history(watched).fault
+            subject_error = self.checker.get_history(watched).error
             if subject_error and watched.container.state.running:
                 subject = f"automatic update of {watched.container.service}"
                 findings[subject] = ProblemFinding(
@@ -191,14 +191,14 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         label = f"{release.tag}@{shorten_id(release.digest.partition(':')[2])}" if release else ""
         return make_row(label, status or self._explain_wait(watched) or self._explain_due(watched))
 
-    async def _get_cached_status(self, watched: WatchedContainer) -> tuple[Sighting | None, str]:
+    async def _get_cached_status(self, watched: WatchedContainer) -> tuple[SeenRelease | None, str]:
         """Return the next release and the status text from earlier checks, without a query."""
         release, status = await self.checker.find_cached_release(watched)
         if release:
             return release, status
         if watched.subject in self._failing_since_s:
             return None, f"error: {self._errors.get(watched.container.id, 'the check failed')}"
-        subject_error = self.checker.get_history(watched).fault
+        subject_error = self.checker.get_history(watched).error
         return None, f"error: {subject_error.message}" if subject_error else status
 
     def _explain_due(self, watched: WatchedContainer) -> str:
@@ -223,8 +223,8 @@ class ImageUpdater(ContainerOperation, kw_only=True):
             return f"waits: the container is {container.state.status}"
         now = time.localtime()
         is_open = rules.is_window_open(watched.rule.window, now.tm_hour * 60 + now.tm_min)
-        is_begun = self.checker.get_history(watched).begun_ns  # its migration may have run
-        return "" if is_open or is_begun else f"waits for the window {watched.rule.window}"
+        is_started = self.checker.get_history(watched).started_ns  # its migration may have run
+        return "" if is_open or is_started else f"waits for the window {watched.rule.window}"
 
     # --- groups -----------------------------------------------------------------------------------
 
@@ -272,7 +272,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         """Return whether a push arrived, the interval has passed, or an update is unfinished."""
         history = self.checker.get_history(watched)
         is_recent = 0 <= now_ns - history.checked_ns < self.settings().interval_ns
-        return watched.subject in self._pushed or not is_recent or bool(history.begun_ns)
+        return watched.subject in self._pushed or not is_recent or bool(history.started_ns)
 
     async def _process_group(self, group: str, members: list[WatchedContainer]) -> None:
         """Check a group and install its releases; check again if a push arrived meanwhile.
@@ -293,13 +293,13 @@ class ImageUpdater(ContainerOperation, kw_only=True):
 
     async def _choose_releases(
         self, members: list[WatchedContainer]
-    ) -> list[tuple[Sighting, list[WatchedContainer]]]:
+    ) -> list[tuple[SeenRelease, list[WatchedContainer]]]:
         """Check a group; return the releases to install now, each with its containers.
 
         A member's SampanError is recorded, and that member is skipped.
         """
         cache: RegistryCache = {}
-        selected: dict[tuple[str, Digest], tuple[Sighting, list[WatchedContainer]]] = {}
+        selected: dict[tuple[str, Digest], tuple[SeenRelease, list[WatchedContainer]]] = {}
         for member in members:
             async with self._record_errors([member], CHECK_STEP):
                 release, wait_reason = await self._check(member, cache)
@@ -310,14 +310,14 @@ class ImageUpdater(ContainerOperation, kw_only=True):
 
     async def _check(
         self, watched: WatchedContainer, cache: RegistryCache
-    ) -> tuple[Sighting | None, str]:
+    ) -> tuple[SeenRelease | None, str]:
         """Return the next release and why it must wait, and clear the resolved errors.
 
         Queries the registry unless `cache` has the result.
         """
         release, wait_reason = await self.checker.check(watched, cache)
         history = self.checker.get_history(watched)
-        if wait_reason or (history.fault and history.fault.step == CHECK_STEP):
+        if wait_reason or (history.error and history.error.step == CHECK_STEP):
             await self._clear_errors([watched])
         return release, wait_reason
 
@@ -325,8 +325,8 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         """Record that the group's update has finished, so its window and interval apply again."""
         for member in members:
             history = self.checker.get_history(member)
-            if history.begun_ns:
-                history.begun_ns = 0
+            if history.started_ns:
+                history.started_ns = 0
                 await self.checker.save(member)
 
     # --- errors -----------------------------------------------------------------------------------
@@ -352,15 +352,15 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         transient one after a day, is stored as a problem.
         """
         kind = failures.classify_error(error)
-        if kind is UpdateErrorKind.OVERTAKEN:
+        if kind is UpdateErrorKind.SUPERSEDED:
             log.info(fields("update.overtaken", name=watched.container.name, why=error.message))
             return
         self._record_last_error(watched.container, error)
-        if kind is UpdateErrorKind.TOLD:
+        if kind is UpdateErrorKind.REPORTED:
             await self._clear_errors([watched])
             return
         history = self.checker.get_history(watched)
-        if kind is UpdateErrorKind.PASSING:  # the window may end before the interval does
+        if kind is UpdateErrorKind.TRANSIENT:  # the window may end before the interval does
             early_ns = max(0, self.settings().interval_ns - RETRY_DELAY_NS)
             history.checked_ns = gotime.now_ns() - early_ns
         since_s = self._failing_since_s.setdefault(watched.subject, time.monotonic())
@@ -387,7 +387,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
 
     # --- one release ------------------------------------------------------------------------------
 
-    async def _update(self, members: list[WatchedContainer], release: Sighting) -> None:
+    async def _update(self, members: list[WatchedContainer], release: SeenRelease) -> None:
         """Pull a release and install it; the members show as "updating" meanwhile.
 
         Bans a release that has no image for this platform, and requests another check. If the
@@ -416,7 +416,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
             self._updating.difference_update(names)
 
     async def _install(
-        self, members: list[WatchedContainer], release: Sighting, image_id: Digest
+        self, members: list[WatchedContainer], release: SeenRelease, image_id: Digest
     ) -> None:
         """Record the pending update in the histories, and install it for members that are due.
 
@@ -435,7 +435,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
         for member in due:
             history = self.checker.get_history(member)
             history.untagged = release
-            history.begun_ns = history.begun_ns or gotime.now_ns()
+            history.started_ns = history.started_ns or gotime.now_ns()
             await self.checker.save(member)
         pulled = PulledRelease(
             tag=release.tag,

@@ -158,7 +158,7 @@ class BackupCoverage(BaseComponent, kw_only=True):
             )
         except TimeoutError:
             raise Unavailable("a mounted directory isn't responding") from None
-        is_known = state.knows_last_backup or not settings.repository
+        is_known = state.is_last_backup_known or not settings.repository
         saved = set(state.saved) if is_known else {source.name for source in sources}
         unsaved = [
             UnsavedData(
@@ -189,7 +189,7 @@ class BackupCoverage(BaseComponent, kw_only=True):
 def _describe_user(container: Container) -> DataUser:
     """Return the container as a data user, without its resolved paths.
 
-    Sets `has_long_ended` if it exited over a day ago. Runs of jobs count as ephemeral.
+    Sets `exited_long_ago` if it exited over a day ago. Runs of jobs count as ephemeral.
     """
     has_dump = read_labels(container.labels).get(BACKUP_DUMP)
     return DataUser(
@@ -197,13 +197,13 @@ def _describe_user(container: Container) -> DataUser:
         container.control_labels,
         list(map(describe_mount, container.mounts)),
         has_run=bool(container.state.started_ns),
-        is_passing=container.auto_remove or container.kind is JOB_RUN,
+        is_ephemeral=container.auto_remove or container.kind is JOB_RUN,
         is_running=container.state.running,
         pid=container.state.pid,
         started_ns=container.state.started_ns,
-        has_long_ended=container.state.status == "exited"
+        exited_long_ago=container.state.status == "exited"
         and container.state.finished_ns + _DAY_NS < now_ns(),
-        has_idle_dump=bool(has_dump) and BACKUP_DUMP not in container.control_labels,
+        has_ignored_dump=bool(has_dump) and BACKUP_DUMP not in container.control_labels,
     )
 
 

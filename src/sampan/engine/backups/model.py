@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Literal, TypeVar
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
 from sampan.lib.atomicfile import write_atomic
 
@@ -51,13 +51,13 @@ class BackupSettings(Struct, frozen=True, kw_only=True):
 class ServerSetup(Struct, frozen=True):
     """The paths of an engine's configuration file and site files.
 
-    `guards` holds the enabled security settings, by their daemon.json keys.
+    `security_settings` holds those that are enabled, by their daemon.json keys.
     """
 
     config_file: str = ""
     # The directory of the site files.
-    domains_folder: str = ""
-    guards: dict[str, str] = {}
+    domains_dir: str = field(name="domains_folder", default="")
+    security_settings: dict[str, str] = field(name="guards", default_factory=dict)
 
 
 class BackupRequest(Struct, frozen=True, kw_only=True):
@@ -75,7 +75,7 @@ class BackupRequest(Struct, frozen=True, kw_only=True):
     replace: bool = False
     progress: bool = False
     # Restore even if this engine's security settings are weaker than the saved engine's.
-    unguarded: bool = False
+    allow_weaker_security: bool = field(name="unguarded", default=False)
     swarm: bool = False
     recursive: bool = False
     until_s: int = 0  # chooses the last backup that was made before this time
@@ -92,7 +92,7 @@ class PauseRequest(Struct, frozen=True):
 class JobOutcome(Struct, frozen=True, kw_only=True):
     """A job's last message. The job has failed if there is an `error`.
 
-    With `is_refusal` the request was rejected as invalid, and nothing was tried. A new backup
+    With `is_rejected` the request was invalid, and nothing was tried. A new backup
     reports the volumes and paths that it has `saved`, why others are `unsaved`, and whether it
     `is_complete`. A `recall` job reads from the repository what the last backup saved, and when the
     last complete backup was made.
@@ -101,7 +101,7 @@ class JobOutcome(Struct, frozen=True, kw_only=True):
     backup: str = ""
     error: str = ""
     hint: str = ""
-    is_refusal: bool = False
+    is_rejected: bool = field(name="is_refusal", default=False)
     is_complete: bool = False
     saved: list[str] = []
     unsaved: dict[str, str] = {}
@@ -145,16 +145,16 @@ class BackupState(Struct, kw_only=True):
     emptied: dict[str, str] = {}
     dropped: dict[str, str] = {}
     # The last backup's results were read from the repository, or there was no backup to read.
-    is_recalled: bool = False
+    is_read_from_repository: bool = field(name="is_recalled", default=False)
     # The pending starts of restores by name: their IDs, and their backups. Only earlier releases
     # fill these two; `convert_legacy_state` migrates them to restores.json.
-    owed: dict[str, str] = {}
-    owed_from: dict[str, str] = {}
+    legacy_starts: dict[str, str] = field(name="owed", default_factory=dict)
+    legacy_start_backups: dict[str, str] = field(name="owed_from", default_factory=dict)
 
     @property
-    def knows_last_backup(self) -> bool:
+    def is_last_backup_known(self) -> bool:
         has_saved = any(run.kind == "save" and run.backup for run in self.runs)
-        return self.is_recalled or has_saved or self.last_good is not None
+        return self.is_read_from_repository or has_saved or self.last_good is not None
 
 
 def read_record(path: Path, record_type: type[Stored]) -> Stored:

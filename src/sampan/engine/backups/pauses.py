@@ -45,7 +45,7 @@ class BackupPauses(Pauser, kw_only=True):
     async def claim_exclusively(self, paths: Sequence[str]) -> AsyncGenerator[bytes, None]:
         """Claim the paths exclusively, yield a line, and hold them until the generator closes.
 
-        Raises DataInUse, DataClaimed or DataHeldOpen if the paths aren't free.
+        Raises DataInUse, DataClaimed or DataOpenForWriting if the paths aren't free.
         """
         locations = await self._locate(paths)
         async with self.claims.claim_exclusive(locations, "restored", timeout_s=LOCK_TIMEOUT_S):

@@ -56,8 +56,8 @@ class RestoreProblems:
 def _describe_ended(record: RestoreRecord) -> str:
     """Say that the restore failed or was aborted, with its unseen error and outstanding work."""
     text = f"{record.title} {'was aborted' if record.state == 'aborted' else 'failed'}"
-    if record.unseen_error:
-        text += f" ({record.unseen_error})"
+    if record.unreported_error:
+        text += f" ({record.unreported_error})"
     outstanding = record.describe_outstanding()
     return f"{text}: it {outstanding}" if outstanding else text
 
@@ -70,6 +70,6 @@ def _suggest_fix(records: list[RestoreRecord]) -> str:
     """
     if any(record.blocked for record in records):
         return "run the restore again, or give it up with `sampan restore --abort`"
-    if any(record.pending or record.unseen_error for record in records):
+    if any(record.pending or record.unreported_error for record in records):
         return "run the restore again, or accept the data with `sampan alerts dismiss restore`"
     return "run the restore again, or start or remove them"

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.backups.model import BackupRequest, BackupState, read_record, write_record
@@ -74,7 +74,8 @@ class RestoreRecord(Struct, frozen=True, kw_only=True):
     items: list[RestoreItem] = []
     starts: dict[str, str] = {}  # what has yet to start, with its id once it is created
     resumes: int = 0  # attempts since the last item was done
-    unseen_error: str = ""  # a failure that no client has received
+    # A failure that no client has received.
+    unreported_error: str = field(name="unseen_error", default="")
     is_migrated: bool = False  # converted from an earlier release: request and items are unknown
 
     @property
@@ -89,7 +90,7 @@ class RestoreRecord(Struct, frozen=True, kw_only=True):
     @property
     def is_open(self) -> bool:
         """True while the restore runs, has outstanding work, or has an unseen error."""
-        return self.state == "running" or bool(self.pending or self.starts or self.unseen_error)
+        return self.state == "running" or bool(self.pending or self.starts or self.unreported_error)
 
     @property
     def title(self) -> str:
@@ -133,8 +134,8 @@ def write_restores(directory: Path, records: list[RestoreRecord]) -> None:
 def convert_legacy_state(state: BackupState) -> list[RestoreRecord]:
     """Return the unfinished restores of a release that stored only what they had to start."""
     starts_by_backup: dict[str, dict[str, str]] = {}
-    for name, object_id in state.owed.items():
-        starts_by_backup.setdefault(state.owed_from.get(name, ""), {})[name] = object_id
+    for name, object_id in state.legacy_starts.items():
+        starts_by_backup.setdefault(state.legacy_start_backups.get(name, ""), {})[name] = object_id
     # It is unknown which data an interrupted restore wrote, so starts alone must not close it.
     error = "the engine was stopped" if state.running == "restore" else ""
     return [
@@ -143,7 +144,7 @@ def convert_legacy_state(state: BackupState) -> list[RestoreRecord]:
             state="failed",
             backup=backup,
             starts=starts,
-            unseen_error=error,
+            unreported_error=error,
             is_migrated=True,
         )
         for backup, starts in starts_by_backup.items()
@@ -189,17 +190,21 @@ def update_starts(record: RestoreRecord, unstarted: Mapping[str, str | None]) ->
     return replace(record, starts=starts)
 
 
-def mark_ended(record: RestoreRecord, state: RestoreState, unseen_error: str = "") -> RestoreRecord:
+def mark_ended(
+    record: RestoreRecord, state: RestoreState, unreported_error: str = ""
+) -> RestoreRecord:
     """Return the record as failed or aborted, with its credentials erased.
 
     A single volume or path is replaced in one step. If that step hasn't begun and the user knows
     of the failure, nothing has changed, and nothing remains outstanding.
     """
     items = record.items
-    if record.request.target and not unseen_error:
+    if record.request.target and not unreported_error:
         items = [item for item in items if item.staged_mtime_ns is not None]
     request = replace(record.request, settings={})
-    return replace(record, request=request, state=state, items=items, unseen_error=unseen_error)
+    return replace(
+        record, request=request, state=state, items=items, unreported_error=unreported_error
+    )
 
 
 def remove_superseded(earlier: RestoreRecord, later: RestoreRecord) -> RestoreRecord:
@@ -215,7 +220,7 @@ def remove_superseded(earlier: RestoreRecord, later: RestoreRecord) -> RestoreRe
         earlier,
         items=[item for item in earlier.items if item.name not in superseded],
         starts={name: id_ for name, id_ in earlier.starts.items() if name not in later.starts},
-        unseen_error="" if _is_repeated(earlier, later) else earlier.unseen_error,
+        unreported_error="" if _is_repeated(earlier, later) else earlier.unreported_error,
     )
 
 

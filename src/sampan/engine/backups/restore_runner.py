@@ -186,7 +186,7 @@ class RestoreRunner(BaseComponent, kw_only=True):
         if not outcome.error and (outstanding := record.describe_outstanding()):
             hint = "" if record.pending else "start the containers that it kept, or remove them"
             outcome = replace(outcome, error=f"the restore {outstanding}", hint=hint)
-        await self.store.finish(unseen_error="" if attempt.output.has_client else outcome.error)
+        await self.store.finish(unreported_error="" if attempt.output.has_client else outcome.error)
         if record.pending and any(ended.blocked for ended in self.store.records):
             outcome = replace(outcome, hint=outcome.hint or _BLOCKED_HINT)
         return outcome

@@ -49,11 +49,11 @@ class RestoreStore:
             existing = {record.backup for record in self.records}
             added = [record for record in converted if record.backup not in existing]
             await self._commit(lambda: added + self.records)
-            results.state.owed = {}
-            results.state.owed_from = {}
+            results.state.legacy_starts = {}
+            results.state.legacy_start_backups = {}
             await results.store()
             for record in added:
-                if record.unseen_error:  # the event reopens a dismissed problem
+                if record.unreported_error:  # the event reopens a dismissed problem
                     results.events.publish("backup", "restore-failed", record.backup)
 
     def find_running(self) -> RestoreRecord | None:
@@ -95,7 +95,7 @@ class RestoreStore:
 
         await self._commit_step(change)
 
-    async def finish(self, *, is_aborted: bool = False, unseen_error: str = "") -> None:
+    async def finish(self, *, is_aborted: bool = False, unreported_error: str = "") -> None:
         """Finish the running restore.
 
         Its record remains only if something is outstanding. Earlier records lose the work that this
@@ -104,7 +104,7 @@ class RestoreStore:
         state: RestoreState = "aborted" if is_aborted else "failed"
 
         def change() -> list[RestoreRecord]:
-            ended = restore_record.mark_ended(self.get_running(), state, unseen_error)
+            ended = restore_record.mark_ended(self.get_running(), state, unreported_error)
             earlier = [
                 restore_record.remove_superseded(record, ended) for record in self.list_ended()
             ]

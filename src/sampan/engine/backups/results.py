@@ -63,7 +63,7 @@ class BackupResults(ContainerOperation, kw_only=True):
         backup = outcome.backup
         error = outcome.error
         kind, state.running = state.running, ""
-        if kind not in _NOUNS or (outcome.is_refusal and is_user_request):
+        if kind not in _NOUNS or (outcome.is_rejected and is_user_request):
             await self.store()
             if error:
                 log.warning(fields("backup.job_failed", kind=kind, reason=error))
@@ -100,10 +100,10 @@ class BackupResults(ContainerOperation, kw_only=True):
         """
         if outcome.error:
             log.warning(fields("backup.not_recalled", reason=outcome.error))
-        elif not self.state.knows_last_backup:
+        elif not self.state.is_last_backup_known:
             self.state.saved = outcome.saved
             self.state.last_good = outcome.last_good
-            self.state.is_recalled = True
+            self.state.is_read_from_repository = True
             await self.store()
 
     async def record_run(

@@ -62,7 +62,7 @@ class BackupService:
         self._listen = listen
         results = self._results
         if not await results.workers.run(self._directory.exists):
-            results.state.is_recalled = True  # there is no backup to read
+            results.state.is_read_from_repository = True  # there is no backup to read
             return
         try:
             await results.load()
@@ -75,7 +75,9 @@ class BackupService:
             await self._activate()
             if interrupted:
                 self.restores.start(interrupted.request)
-            if (await results.read_settings()).repository and not results.state.knows_last_backup:
+            if (
+                await results.read_settings()
+            ).repository and not results.state.is_last_backup_known:
                 results.background.spawn(self._load_last_backup(), what="recall of the last backup")
         except Exception:  # the engine must start regardless
             log.exception("backups not started")

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from sampan.engine.backups.model import BackupSettings, ServerSetup
 from sampan.engine.backups.patterns import is_pattern, narrow_pattern
@@ -65,12 +65,12 @@ class DataUser(Struct, frozen=True):
     mounts: list[ResolvedMount]
     has_run: bool = True
     # Ephemeral: it has `--rm`, or is a job's run.
-    is_passing: bool = False
+    is_ephemeral: bool = field(name="is_passing", default=False)
     is_running: bool = False
     # Only its image has the dump label, which is ignored; the first release honored it.
-    has_idle_dump: bool = False
+    has_ignored_dump: bool = field(name="has_idle_dump", default=False)
     # It exited more than a day ago.
-    has_long_ended: bool = False
+    exited_long_ago: bool = field(name="has_long_ended", default=False)
     written: list[str] = []
     read: list[str] = []
     pid: int = 0
@@ -175,7 +175,7 @@ def explain_ignored_dumps(engine: EngineData) -> list[str]:
         f"{user.name} isn't dumped: only its image has the label {BACKUP_DUMP}. Set the label on "
         "the container"
         for user in engine.users
-        if user.has_idle_dump and user.is_running
+        if user.has_ignored_dump and user.is_running
     ]
 
 
@@ -232,7 +232,7 @@ def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSourc
         finder.add_volume(volume)
     for user in engine.users:
         finder.add_user(user)
-    finder.add_site_files(engine.server.domains_folder, engine.users)
+    finder.add_site_files(engine.server.domains_dir, engine.users)
     for path in settings.include:
         finder.add_path(path, is_selected=True).must_exist = True
     return finder.finish()
@@ -246,7 +246,7 @@ class _SourceFinder:
         self._paths: dict[str, DataSource] = {}
         self._volumes: dict[str, DataSource] = {}
         self._label_exclusions: set[str] = set()  # the paths that containers' labels exclude
-        mounts = [(mount.Name, user.is_passing) for user in engine.users for mount in user.mounts]
+        mounts = [(mount.Name, user.is_ephemeral) for user in engine.users for mount in user.mounts]
         self._ephemeral_volumes = {
             name for name, is_ephemeral in mounts if (name, False) not in mounts
         }
@@ -308,7 +308,9 @@ class _SourceFinder:
             sources.append(source)
             if not is_within(destination := mount.Destination, excluded):
                 source.is_selected |= is_saved or mount.Type == "volume"
-                source.must_exist |= user.has_run and not (user.is_passing or user.has_long_ended)
+                source.must_exist |= user.has_run and not (
+                    user.is_ephemeral or user.exited_long_ago
+                )
             suffixes = (
                 path.removeprefix(destination)
                 for path in excluded
@@ -381,11 +383,11 @@ class _SourceFinder:
                     "holds the data root, so its other entries are saved one by one"
                 )
                 pending += self._split(source)
-        wanted_paths = [source.path for source in sources if source.is_selected]
+        requested_paths = [source.path for source in sources if source.is_selected]
         label_exclusions = [
             path
             for path in self._label_exclusions
-            if not any(is_within(p, [path]) for p in wanted_paths)
+            if not any(is_within(p, [path]) for p in requested_paths)
         ]
         for source in sources:
             self._apply_exclusions(source, exclude + patterns, label_exclusions)

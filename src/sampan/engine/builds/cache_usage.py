@@ -179,7 +179,7 @@ class BuildCacheUsage(StoreUser, kw_only=True):
                 CacheRecord(
                     id=key,
                     kind=REGULAR,
-                    description=entry.before.text or _get_command(image),
+                    description=entry.inputs.text or _get_command(image),
                     parents=(parent,) if parent is not None else (),
                     in_use=self.cache.is_in_use(entry),
                     shared=image.id not in private,

@@ -109,8 +109,8 @@ class MountPoint(Struct, frozen=True):
     - `mode` is what inspect shows; `options` are further mount options (tmpfs size and mode).
     - `copy_up`: an empty volume is populated with the image's content.
     - `create_source`: a missing host directory is created, as with `-v`.
-    - `own`: the volume is anonymous, so `rm -v` may remove it.
-    - `read_only_below`: a read-only bind is also read-only for its submounts.
+    - `is_anonymous`: `rm -v` may remove the volume.
+    - `recursive_read_only`: a read-only bind is also read-only for its submounts.
     - `image_id` and `chain_id` identify the files of an image mount.
     """
 
@@ -125,20 +125,21 @@ class MountPoint(Struct, frozen=True):
     subpath: str = ""
     copy_up: bool = False
     create_source: bool = False
-    own: bool = False
+    is_anonymous: bool = field(name="own", default=False)
     recursive: bool = True
-    read_only_below: bool = True
+    recursive_read_only: bool = field(name="read_only_below", default=True)
     options: tuple[str, ...] = ()
     image_id: str = ""
     chain_id: str = ""
-    asked_source: str = ""  # the requested Docker socket path, if ours replaces it
+    # The requested Docker socket path, if ours replaces it.
+    requested_source: str = field(name="asked_source", default="")
 
 
 class NetworkMembership(Struct, frozen=True):
-    """A network attachment: the requested settings (`asked`) and, while running, the endpoint."""
+    """A network attachment: the `requested` settings and, while running, the endpoint."""
 
     network_id: str
-    asked: EndpointSettings
+    requested: EndpointSettings = field(name="asked")
     endpoint: SandboxEndpoint | None = None
 
 
@@ -163,13 +164,13 @@ class ReplacementState(Struct, frozen=True):
     """The state of the hidden container of an unfinished update (engine/updates).
 
     `other` is its counterpart, and `name` is the name that passes between the two. `until_ns` is
-    the deadline for draining a retired container's connections. `called_off` means that the update
-    is cancelled because a user has stopped the service.
+    the deadline for draining a retired container's connections. `is_cancelled` is set when a user
+    stops the service.
 
-    A new container also records the name of its `snapshot`, the ports that the old container
-    `listened` on (set once only the readiness check remains), and after a revert the `outcomes` for
-    its data. `is_prepared` means that a pre-update hook has run on the data. `shared_ports` belong
-    to other containers in the old container's network; the new container need not serve them.
+    A new container also records the name of its `snapshot`, the old container's `listening_ports`
+    (set once only the readiness check remains), and after a revert the `outcomes` for its data.
+    `is_prepared` means that a pre-update hook has run on the data. `shared_ports` belong to other
+    containers in the old container's network; the new container need not serve them.
     """
 
     role: str
@@ -177,15 +178,16 @@ class ReplacementState(Struct, frozen=True):
     name: str
     until_ns: int = 0
     snapshot: str = ""
-    listened: tuple[int, ...] | None = None
-    called_off: bool = False
+    listening_ports: tuple[int, ...] | None = field(name="listened", default=None)
+    is_cancelled: bool = field(name="called_off", default=False)
     # Other possible writers, by volume or bind mount. None: an earlier version did not track them.
     other_writers: dict[str, str] | None = None
     outcomes: tuple[DataOutcome, ...] | None = None  # None: an earlier version wrote a `report`
     report: str = ""
     is_prepared: bool = False
     shared_ports: tuple[int, ...] = ()
-    answered: tuple[str, ...] = ()  # the sites whose HTTP probes the old container passed
+    # The sites whose HTTP probes the old container passed.
+    healthy_sites: tuple[str, ...] = field(name="answered", default=())
 
     @property
     def is_start_first(self) -> bool:
@@ -211,13 +213,14 @@ class Container(Struct, frozen=True):
     driver: str = "overlay2"
     restart_count: int = 0
     # Names of the labels that the creator set; None in older records.
-    asked_labels: tuple[str, ...] | None = None
-    own_config: ContainerConfig | None = None  # the creator's part of `config`, without labels
+    explicit_label_names: tuple[str, ...] | None = field(name="asked_labels", default=None)
+    # The creator's part of `config`, without labels.
+    explicit_config: ContainerConfig | None = field(name="own_config", default=None)
     request: CreateRequest | None = None  # kept only for automatic updates, which repeat it
     # The owner of the network namespace, with `--network container:`.
     share: NetworkShare | None = None
     # Set only while an unfinished update hides the container.
-    succession: ReplacementState | None = None
+    replacement: ReplacementState | None = field(name="succession", default=None)
     lineage: str = ""  # outside of projects: the history key inherited through updates
     is_socket_checked: bool = False  # False: predates the restricted socket checks, or is exempt
     mounted_files: tuple[str, ...] = ()  # the bind sources that were files at the last start
@@ -240,22 +243,22 @@ class Container(Struct, frozen=True):
     @property
     def explicit_labels(self) -> Mapping[str, str]:
         """The labels that the creator wrote, without the image's; all labels in older records."""
-        if self.asked_labels is None:
+        if self.explicit_label_names is None:
             return self.labels
-        return {name: self.labels[name] for name in self.asked_labels}
+        return {name: self.labels[name] for name in self.explicit_label_names}
 
     @property
     def kind(self) -> ContainerKind:
         return choose_kind(
             self.explicit_labels,
             auto_remove=self.auto_remove,
-            is_hidden=self.succession is not None,
+            is_hidden=self.replacement is not None,
         )
 
     @property
     def display_name(self) -> str:
         """The user-visible name, even while an update hides the container."""
-        return self.succession.name if self.succession else self.name
+        return self.replacement.name if self.replacement else self.name
 
     @property
     def service(self) -> str:
@@ -275,8 +278,8 @@ class Container(Struct, frozen=True):
     @property
     def replacement_state(self) -> ReplacementState:
         """The update state. The container must be the hidden container of an update."""
-        assert self.succession is not None
-        return self.succession
+        assert self.replacement is not None
+        return self.replacement
 
     @property
     def auto_remove(self) -> bool:

@@ -140,7 +140,7 @@ class ContainerRegistry:
 
     def list(self) -> Containers:
         """Return the containers that no update hides, oldest first."""
-        return [container for container in self.list_all() if container.succession is None]
+        return [container for container in self.list_all() if container.replacement is None]
 
     def list_all(self) -> Containers:
         """Return all containers, oldest first; use this to count processes, mounts or rules."""
@@ -148,7 +148,7 @@ class ContainerRegistry:
 
     def list_hidden(self) -> Containers:
         """Return the hidden containers of all unfinished updates."""
-        return [container for container in self._records.values() if container.succession]
+        return [container for container in self._records.values() if container.replacement]
 
     def __contains__(self, identifier: str) -> bool:
         return identifier in self._records

@@ -117,7 +117,7 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
             with suppress(NotModified, NotFound):
                 await self.stop(container.id, 0, "KILL")
         elif (
-            container.succession
+            container.replacement
             and container.replacement_state.role == ROLE_STOP_FIRST
             and container.state.pid
         ):
@@ -194,7 +194,7 @@ class UpdateAwareOperations(ContainerOperation, kw_only=True):
         """Return the visible container, then its hidden counterparts. Raises NoSuchContainer."""
         container = self.registry.get(name_or_id)
         visible = (
-            container.succession and self.registry.find(container.succession.other)
+            container.replacement and self.registry.find(container.replacement.other)
         ) or container
         return [visible, *self.registry.list_counterparts(visible.id)]
 
@@ -255,9 +255,9 @@ def _mark_stopped_if_exited(container: Container) -> Container:
 
 
 def _mark_update_cancelled(member: Container) -> Container:
-    """Return the record with `called_off` set; unchanged if no update hides the container."""
+    """Return the record with `is_cancelled` set; unchanged if no update hides the container."""
     return replace(
-        member, succession=member.succession and replace(member.succession, called_off=True)
+        member, replacement=member.replacement and replace(member.replacement, is_cancelled=True)
     )
 
 
@@ -266,14 +266,16 @@ def _drop_retired(group: UpdateGroup) -> UpdateGroup:
     return [
         member
         for member in group
-        if not member.succession or member.succession.role != ROLE_RETIRED
+        if not member.replacement or member.replacement.role != ROLE_RETIRED
     ]
 
 
 def _will_stay_stopped(member: Container) -> bool:
     """Return whether this hidden container's update will leave the service stopped."""
-    succession = member.succession
-    return succession is not None and (succession.called_off or succession.role == ROLE_UNSTARTED)
+    replacement = member.replacement
+    return replacement is not None and (
+        replacement.is_cancelled or replacement.role == ROLE_UNSTARTED
+    )
 
 
 def _is_serving(member: Container) -> bool:
@@ -283,4 +285,4 @@ def _is_serving(member: Container) -> bool:
 
 def _has_no_overlap(group: UpdateGroup) -> bool:
     """Return whether no start-first update runs the old and new container at the same time."""
-    return not any(member.succession and member.succession.is_start_first for member in group)
+    return not any(member.replacement and member.replacement.is_start_first for member in group)

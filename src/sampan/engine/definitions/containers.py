@@ -56,7 +56,7 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         )
         user_config, files = await self.workers.run(self._read_stored, container)
         endpoints = {
-            name: replace(membership.asked, NetworkID="")
+            name: replace(membership.requested, NetworkID="")
             for name, membership in container.networks.items()
         }
         request = CreateRequest(
@@ -122,8 +122,11 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         files in its writable layer.
         """
         files = injected.read_files(self.paths.container_dir(container.id))
-        user_config = container.own_config or self._recover_settings(container)
-        if not container.own_config and f"{COMPOSE_PREFIX}service" in container.explicit_labels:
+        user_config = container.explicit_config or self._recover_settings(container)
+        if (
+            not container.explicit_config
+            and f"{COMPOSE_PREFIX}service" in container.explicit_labels
+        ):
             with suppress(NotFound, FileNotFoundError):  # the container is being removed
                 upper = self.creator.rootfs.snapshots.get_upper_dir(container.id)
                 detected = injected.detect_files(
@@ -150,7 +153,7 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         is_copy = SHORT_ID.fullmatch(config.Hostname) and config.Hostname != shorten_id(
             container.id
         )
-        if container.asked_labels is not None and not is_copy:
+        if container.explicit_label_names is not None and not is_copy:
             user_config = replace(user_config, Labels=dict(container.explicit_labels))
         return split_hostname(user_config, container.id, container.host)[0]
 
@@ -161,12 +164,12 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         Updates the records in the registry without saving them.
         """
         for container in self.registry.list_all():
-            if container.own_config is None:
+            if container.explicit_config is None:
                 labels = (await self.workers.run(self._recover_settings, container)).Labels or {}
                 request = container.request if UPDATE in read_labels(labels) else None
                 user_keys = tuple(key for key in labels if key in container.labels)
                 with suppress(NotFound):
-                    change = partial(replace, asked_labels=user_keys, request=request)
+                    change = partial(replace, explicit_label_names=user_keys, request=request)
                     await self.registry.update_in_memory(container.id, change)
 
     async def create(self, definition: ContainerDefinition) -> Container:
@@ -180,7 +183,7 @@ def describe_mount(point: MountPoint) -> ResolvedMount:
     """Return a mount as definitions store it; a replaced Docker socket has the requested path."""
     return ResolvedMount(
         Type=point.type,
-        Source=point.asked_source or point.source,
+        Source=point.requested_source or point.source,
         Name=point.name,
         Destination=point.destination,
         RW=point.rw,

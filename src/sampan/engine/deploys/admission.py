@@ -298,7 +298,7 @@ def _list_exclusive_resources(container: Container) -> set[str]:
         "devices": host.Devices,
         "domains": DOMAIN in container.control_labels,
         "fixed addresses": any(
-            membership.asked.IPAMConfig for membership in container.networks.values()
+            membership.requested.IPAMConfig for membership in container.networks.values()
         ),
     }
     return {kind for kind, is_used in resources.items() if is_used}

@@ -48,7 +48,7 @@ class ChangeContainers(ContainerOperation, kw_only=True):
     def find_old(self, member: TargetContainer) -> Container | None:
         """Return the member's original container, or None if it is gone or has been replaced."""
         container = self.registry.find(member.Id) if member.Id else None
-        return None if container is None or container.succession else container
+        return None if container is None or container.replacement else container
 
     def get_current(self, member: TargetContainer) -> Container:
         """Return the member's old container, or else its new one. Raises NoSuchContainer."""

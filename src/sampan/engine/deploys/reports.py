@@ -134,7 +134,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
     def _list_outdated(self, entry: ProjectChange) -> list[Container]:
         """Return the old containers that the change failed to replace, if present and visible."""
         containers = map(self.registry.find, entry.Behind)
-        return [container for container in containers if container and not container.succession]
+        return [container for container in containers if container and not container.replacement]
 
     def _list_unstarted(self, entry: ProjectChange) -> list[str]:
         """Return the services and jobs that the change failed to start and that are still down.

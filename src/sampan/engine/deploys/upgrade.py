@@ -15,8 +15,9 @@ class _UnfinishedRelease(msgspec.Struct, frozen=True, kw_only=True):
     project: str
     repository: str
     # When the update began, in Unix seconds.
-    begun_s: int
-    formers: dict[str, str]  # the previous image ID, by service
+    started_s: int = msgspec.field(name="begun_s")
+    # The previous image ID, by service.
+    previous_images: dict[str, str] = msgspec.field(name="formers")
     migrations: list[str] = []
     waiting: list[str] = []  # services that were not running
     failed_migration: str = ""
@@ -35,18 +36,18 @@ async def _mark_update_failed(journal: ChangeJournal, release: _UnfinishedReleas
     """Mark an automatic update's history entries as failed, if it is partially installed.
 
     That means that outdated containers remain, while another service was updated or a migration has
-    run. Only entries without a state, from `begun_s` onward, are changed.
+    run. Only entries without a state, from `started_s` onward, are changed.
     """
     outdated_ids: list[str] = []
     has_migrated = False
     is_mixed = False
     for member in journal.list_members(release.project):
         service = get_service(member)
-        if service not in release.formers or (
+        if service not in release.previous_images or (
             service in release.waiting and not member.state.running
         ):
             continue
-        is_old = member.image_id == release.formers[service]
+        is_old = member.image_id == release.previous_images[service]
         if service in release.migrations:
             has_run = not is_old and bool(member.state.started_ns)
             has_migrated |= has_run or member.id == release.failed_migration
@@ -56,7 +57,7 @@ async def _mark_update_failed(journal: ChangeJournal, release: _UnfinishedReleas
             is_mixed = True
 
     def mark_failed(entry: ProjectChange) -> ProjectChange:
-        if entry.State or entry.Command != AUTO_UPDATE or entry.Time < release.begun_s:
+        if entry.State or entry.Command != AUTO_UPDATE or entry.Time < release.started_s:
             return entry
         return replace(
             entry,

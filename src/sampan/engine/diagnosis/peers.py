@@ -87,6 +87,6 @@ def _list_resolvable_names(container: Container, others: Sequence[Container]) ->
     networks = container.networks.keys() - {DEFAULT_BRIDGE}  # the default bridge has no DNS
     for other in others:
         for network in networks & other.networks.keys():
-            aliases = other.networks[network].asked.Aliases or ()
+            aliases = other.networks[network].requested.Aliases or ()
             names.update((other.name, get_display_name(other), other.config.Hostname, *aliases))
     return names

@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
@@ -54,15 +54,15 @@ _ERROR_PREFIX = "adapting config using caddyfile: "
 class _ServedConfig(Struct, frozen=True):
     """The configuration that Caddy last accepted.
 
-    `loaded` is the Unix time at which Caddy last loaded each domain. `resting` has the domains that
-    the Caddyfile omits, because they are backing off after a rejected ACME order.
+    `loaded` is the Unix time at which Caddy last loaded each domain. `backing_off` has the domains
+    that the Caddyfile omits, because they are backing off after a rejected ACME order.
     """
 
     sites: dict[str, DomainSite] = {}
     caddyfile: str = ""
     program: str = ""
     loaded: dict[str, float] = {}
-    resting: frozenset[str] = frozenset()
+    backing_off: frozenset[str] = field(name="resting", default=frozenset())
 
 
 class DomainSiteProblem(Struct, frozen=True):
@@ -189,7 +189,7 @@ class DomainProxy:
             self.stop()
         now = time.time()
         orders = {} if force else self._list_orders(accepted, inputs.settings)
-        backing_off = list_backing_off(orders, self._served.resting, now)
+        backing_off = list_backing_off(orders, self._served.backing_off, now)
         served = replace(self._served, sites=accepted, program=inputs.program.key)
         if force or not self.pid or _render(accepted, backing_off, inputs) != served.caddyfile:
             if self.pid and should_defer_reload(self._served.sites, accepted, orders, now):
@@ -201,7 +201,9 @@ class DomainProxy:
             loaded = {
                 name: served.loaded[name] if name in backing_off else now for name in accepted
             }
-            served = replace(served, caddyfile=text, loaded=loaded, resting=frozenset(backing_off))
+            served = replace(
+                served, caddyfile=text, loaded=loaded, backing_off=frozenset(backing_off)
+            )
         if served != self._served:
             write_atomic(self._file, msgspec.json.encode(served))
             self._served = served

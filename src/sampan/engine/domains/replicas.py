@@ -54,7 +54,7 @@ def _may_reuse_connections(replicas: Sequence[SiteReplica]) -> bool:
     A slot passes to the new container, but pooled connections to it would still reach the old
     container.
     """
-    if any(replica.container.succession for replica in replicas):
+    if any(replica.container.replacement for replica in replicas):
         return False
     running = [replica for replica in replicas if replica.address]
     return bool(running) and all(replica.keepalive for replica in running)
@@ -97,7 +97,7 @@ def list_uncommitted_sharers(
     return [
         container
         for container in containers
-        if container.succession
+        if container.replacement
         and container.replacement_state.role == ROLE_STOP_FIRST
         and container.replacement_state.other not in serving
         and parse_container_mode(container.host.NetworkMode)
@@ -106,7 +106,7 @@ def list_uncommitted_sharers(
 
 def is_served_by_successor(container: Container, port: int, sharers: Sequence[Container]) -> bool:
     """Return whether a successor serves the port: this one, or one in its network. Blocks."""
-    if container.succession:
+    if container.replacement:
         return True
     has_sharer = any(
         parse_container_mode(sharer.host.NetworkMode) in {container.id, container.name}
@@ -129,8 +129,8 @@ def is_expected(replica: SiteReplica, now_ns: int) -> bool:
     """
     container = replica.container
     state = container.state
-    if update_state := container.succession:
-        return update_state.role != ROLE_RETIRED and not update_state.called_off
+    if update_state := container.replacement:
+        return update_state.role != ROLE_RETIRED and not update_state.is_cancelled
     if replica.is_starting:
         return True
     if state.manually_stopped:

@@ -121,7 +121,7 @@ def _rank(container: Container) -> tuple[bool, bool]:
 
     The labels of the last container take precedence.
     """
-    return container.state.running, container.succession is None
+    return container.state.running, container.replacement is None
 
 
 def _get_project(container: Container) -> str:

@@ -91,7 +91,7 @@ def find_upstream(container: Container, route: DomainRoute) -> str:
 
 def gains_login(container: Container, registry: ContainerRegistry) -> bool:
     """Return whether a successor has a login, and will take over the slot of a public route."""
-    old = registry.find(container.replacement_state.other) if container.succession else None
+    old = registry.find(container.replacement_state.other) if container.replacement else None
     if old is None:
         return False
     public = {route.location for route in list_routes(old) if route.login is None}
@@ -212,7 +212,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
         if DOMAIN_LOGIN in labels or not list_routes(container):
             return
         source = "the image" if DOMAIN_LOGIN in read_labels(container.labels) else ""
-        environment = (container.own_config or container.config).Env
+        environment = (container.explicit_config or container.config).Env
         source = source or find_misplaced_access_label(
             DOMAIN_LOGIN, container.explicit_labels, environment, container.host.Annotations
         )
@@ -249,7 +249,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
         has_egress = endpoint and (endpoint.host_interface or endpoint.driver == OVERLAY)
         if not has_egress and container.host.NetworkMode != HOST and list_routes(container):
             raise DomainUnreachable(container, "is not on a bridge network with external access")
-        if container.succession and list_routes(container):
+        if container.replacement and list_routes(container):
             if gains_login(container, self.registry) and not self.live.auth_loaders:
                 raise Unavailable("the engine is still starting, and can't protect the site yet")
             for load in self.live.auth_loaders:

@@ -152,16 +152,16 @@ class JobRunner:
             if not self.record.removal:
                 if removal == "remove-finished" and not self.is_running:
                     removal = "remove"
-                final_state = self.record.ending or jobs.CANCELLED
-                await self._commit(replace(self.record, ending=final_state, removal=removal))
+                final_state = self.record.final_state or jobs.CANCELLED
+                await self._commit(replace(self.record, final_state=final_state, removal=removal))
         await self.wait_until(lambda: self.is_removed)
         return True
 
     async def _commit_final_state(self, final_state: str) -> str:
         """Commit the run's final state, unless already decided; return its ID, or "" if idle."""
         async with self._lock:
-            if self.is_running and not self.record.ending:
-                await self._commit(replace(self.record, ending=final_state))
+            if self.is_running and not self.record.final_state:
+                await self._commit(replace(self.record, final_state=final_state))
             return self.run.id if self.is_running else ""
 
     async def _commit_new_run(self, cause: RunCause, due_ns: int) -> None:
@@ -283,7 +283,7 @@ class JobRunner:
             if self._was_launch_attempted
             else ""
         )
-        if not error and not self.record.ending:
+        if not error and not self.record.final_state:
             self._was_launch_attempted = True  # also if the outcome can't be saved
             request = codec.decode(self.spec.container_spec, CreateRequest)
             labels = {
@@ -330,7 +330,7 @@ class JobRunner:
             await self._commit_outcome(
                 final_state, state.finished_ns, exit_code=RunExitCode(state.exit_code)
             )
-        elif self.record.ending:
+        elif self.record.final_state:
             with suppress(NotModified, NotFound):
                 await deps.stopper.stop(identifier)
         elif remaining_ns <= 0:
@@ -348,7 +348,7 @@ class JobRunner:
         async with self._lock:
             finished_ns = finished_ns or self._deps.clock.now_ns()
             run = replace(self.run, finished_at_nano=finished_ns, **outcome)
-            record = replace(self.record, ending=self.record.ending or final_state)
+            record = replace(self.record, final_state=self.record.final_state or final_state)
             await self._commit(record, latest_run=run)
 
     async def _finalize_run(self) -> None:
@@ -357,7 +357,7 @@ class JobRunner:
         A due time that passed during the run is skipped, unless the concurrency policy is `queue`.
         """
         spec = self.spec
-        final_state = self.record.ending
+        final_state = self.record.final_state
         self._report_outcome(final_state)
         auto_remove = {jobs.SUCCEEDED: spec.remove_on_success, jobs.FAILED: spec.remove_on_failure}
         if auto_remove.get(final_state):

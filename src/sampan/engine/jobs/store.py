@@ -23,12 +23,12 @@ MAX_RETAINED_HISTORIES = 1000  # of removed jobs: each `compose run` of a job le
 class JobRecord(Message):
     """A job, and the decisions about it that the next daemon must carry out.
 
-    `ending` is the final state that the current run will get. `removal`, once the job is to be
+    `final_state` is the state that the current run will get. `removal`, once the job is to be
     removed, says what becomes of its runs.
     """
 
     job: JobInfo = message(1, JobInfo)
-    ending: str = text(2)
+    final_state: str = text(2)
     removal: str = text(3)
 
 

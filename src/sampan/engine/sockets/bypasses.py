@@ -38,12 +38,12 @@ class SocketBypass(Struct, frozen=True):
 
     kind: str
     text: str
-    remedy: str
+    fix: str
 
 
 class SocketBypassRejected(InvalidArgument):
     def __init__(self, bypass: SocketBypass) -> None:
-        super().__init__(bypass.text, hint=bypass.remedy)
+        super().__init__(bypass.text, hint=bypass.fix)
 
 
 class BypassCheckInput(Struct, frozen=True, kw_only=True):

@@ -78,7 +78,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
                 if bypass.kind not in exempt_kinds:
                     raise SocketBypassRejected(bypass)
         self._record_bypasses(container, bypasses)
-        return container, [f"{bypass.text}: {bypass.remedy}" for bypass in bypasses]
+        return container, [f"{bypass.text}: {bypass.fix}" for bypass in bypasses]
 
     async def check_template(self, request: CreateRequest) -> None:
         """Raise SocketBypassRejected if the containers of this request would have a bypass."""
@@ -135,7 +135,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
                 by_service[container.service] = ProblemFinding(
                     f"socket of {container.service}",
                     "was found unrestricted",
-                    "; ".join(f"{bypass.text} ({bypass.remedy})" for bypass in bypasses),
+                    "; ".join(f"{bypass.text} ({bypass.fix})" for bypass in bypasses),
                     join_command(["sampan", "inspect", container.name]),
                 )
         return list(by_service.values())
@@ -165,7 +165,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         self, container: Container, plans: Sequence[MountPlan]
     ) -> list[SocketBypass]:
         """Return the bypasses of a container's own labels, environment, settings and mounts."""
-        env = (container.own_config or container.config).Env
+        env = (container.explicit_config or container.config).Env
         return await self._find_bypasses(container.explicit_labels, env, container.host, plans)
 
     async def _find_compose_bypasses(

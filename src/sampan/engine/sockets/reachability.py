@@ -70,7 +70,8 @@ def select_sockets(points: Sequence[MountPoint], sockets: Sequence[Path]) -> lis
     return [
         point
         for point in points
-        if point.type == "bind" and (point.asked_source or os.path.realpath(point.source) in paths)
+        if point.type == "bind"
+        and (point.requested_source or os.path.realpath(point.source) in paths)
     ]
 
 

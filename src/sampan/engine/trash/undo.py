@@ -333,7 +333,7 @@ class TrashService(ContainerOperation, kw_only=True):
         return replace(
             removed,
             state=replace(removed.state, removing=False, dead=False),
-            succession=None,
+            replacement=None,
             networks=networks,
             mounts=mounts,
             links=tuple(link for link in removed.links if link.container_id in self.registry),

@@ -100,7 +100,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     def check_not_updating(self, name: str) -> None:
         """Raise Conflict if the name belongs to an update that can no longer be cancelled."""
         holder = self._find_container(name)
-        if holder is None or holder.name != name or holder.succession is None:
+        if holder is None or holder.name != name or holder.replacement is None:
             return
         update = self.waiting.get(holder.replacement_state.other)
         if update is None or update.step is ComposeStep.STARTED:
@@ -116,7 +116,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         if f"{COMPOSE_PREFIX}replace" not in labels or not is_rolling_requested(labels):
             return None
         old = self.registry.find(name.partition("_")[2])
-        if old is None or name != f"{shorten_id(old.id)}_{old.name}" or old.succession:
+        if old is None or name != f"{shorten_id(old.id)}_{old.name}" or old.replacement:
             return None
         if old.state.status != "running" or not old.kind.is_updated:
             return None

@@ -56,7 +56,7 @@ class ContainerCutover(ContainerOperation, kw_only=True):
                 _, successor = await self.registry.swap_names(
                     (
                         old.id,
-                        partial(_retire, name=new.name, endpoints=endpoints, succession=retired),
+                        partial(_retire, name=new.name, endpoints=endpoints, replacement=retired),
                     ),
                     (new.id, partial(_promote, name=old.name, endpoints=endpoints, ports=ports)),
                 )
@@ -106,7 +106,7 @@ def _plan_successor_endpoints(old: Container, new: Container) -> EndpointsById:
     for membership in new.networks.values():
         if (endpoint := membership.endpoint) is None:
             continue
-        aliases = tuple(membership.asked.Aliases or ())
+        aliases = tuple(membership.requested.Aliases or ())
         names = list_container_names(new.id, old.name, aliases, new.config.Hostname)
         endpoint = replace(
             endpoint,
@@ -119,8 +119,8 @@ def _plan_successor_endpoints(old: Container, new: Container) -> EndpointsById:
                 endpoint,
                 virtual=endpoint.ipv4 and (previous.virtual or previous.ipv4),
                 virtual6=endpoint.ipv6 and (previous.virtual6 or previous.ipv6),
-                former=endpoint.ipv4 and previous.virtual and previous.ipv4,
-                former6=endpoint.ipv6 and previous.virtual6 and previous.ipv6,
+                previous_ipv4=endpoint.ipv4 and previous.virtual and previous.ipv4,
+                previous_ipv6=endpoint.ipv6 and previous.virtual6 and previous.ipv6,
             )
         planned[endpoint.id] = endpoint
     return planned
@@ -137,8 +137,8 @@ def _plan_retired_endpoints(old: Container, name: str) -> EndpointsById:
             dns_names=endpoint.dns_names and names,
             virtual="",
             virtual6="",
-            former="",
-            former6="",
+            previous_ipv4="",
+            previous_ipv6="",
         )
         for endpoint in _map_endpoints(old).values()
     }
@@ -158,11 +158,11 @@ def _replace_endpoints(container: Container, endpoints: EndpointsById) -> Contai
 
 
 def _retire(
-    old: Container, *, name: str, endpoints: EndpointsById, succession: ReplacementState
+    old: Container, *, name: str, endpoints: EndpointsById, replacement: ReplacementState
 ) -> Container:
     """Return the old record as retired: renamed, with a stop requested and no published ports."""
     stopping = transitions.mark_stop_requested(_replace_endpoints(old, endpoints))
-    return replace(stopping, name=name, ports=(), succession=succession)
+    return replace(stopping, name=name, ports=(), replacement=replacement)
 
 
 def _promote(
@@ -170,4 +170,4 @@ def _promote(
 ) -> Container:
     """Return the new record renamed and without replacement state; `ports=None` keeps its ports."""
     ports = new.ports if ports is None else ports
-    return replace(_replace_endpoints(new, endpoints), name=name, ports=ports, succession=None)
+    return replace(_replace_endpoints(new, endpoints), name=name, ports=ports, replacement=None)

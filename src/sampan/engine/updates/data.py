@@ -21,7 +21,7 @@ from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.store.trees.tree_copy import Progress
 from sampan.volumes.directories import remove_directory
-from sampan.volumes.location_snapshots import LocationSnapshots, SnapshotObstacle, expire_snapshots
+from sampan.volumes.location_snapshots import LocationSnapshots, SnapshotBlocker, expire_snapshots
 from sampan.volumes.mount_sources import DataLocation
 from sampan.volumes.store import VolumeStore
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
@@ -88,39 +88,37 @@ class UpdateData(ContainerOperation, kw_only=True):
             if writers := await self.claims.users.list_users([source], excluded_ids=own_ids):
                 reasons[source] = f"{writers[0].display_name} may also write to it"
             else:
-                obstacle = await self._find_obstacle(
-                    source, container, is_limited=setting == "auto"
-                )
-                reasons[source] = obstacle.reason if obstacle else ""
+                blocker = await self._find_blocker(source, container, is_limited=setting == "auto")
+                reasons[source] = blocker.reason if blocker else ""
         return reasons
 
     async def can_snapshot(self, source: DataLocation, container: Container) -> bool:
         """Return whether `snapshot_all` would snapshot this volume or bind mount."""
-        return await self._find_obstacle(source, container, is_limited=False) is None
+        return await self._find_blocker(source, container, is_limited=False) is None
 
-    async def _find_obstacle(
+    async def _find_blocker(
         self, source: DataLocation, container: Container, *, is_limited: bool
-    ) -> SnapshotObstacle | None:
+    ) -> SnapshotBlocker | None:
         """Return why the data can't be snapshotted safely, or None if it can.
 
-        Obstacles: it holds the Compose project's directory, a container can change a symlink in its
-        path, an OSError, or whatever `LocationSnapshots.find_obstacle` reports.
+        Blockers: it holds the Compose project's directory, a container can change a symlink in its
+        path, an OSError, or whatever `LocationSnapshots.find_blocker` reports.
         """
         if directory := container.control_labels.get(f"{COMPOSE_PREFIX}project.working_dir"):
             project = await self.claims.users.resolve_source(path=directory)
             if project and source.contains(project.path):
-                return SnapshotObstacle("it holds the project's files")
+                return SnapshotBlocker("it holds the project's files")
         for link in source.links:  # replacing a symlink would redirect a revert to any directory
             parent = DataLocation(str(link.parent), link.parent)
             for writer in await self.claims.users.list_possible_writers([parent]):
                 mounts = self.claims.users.get_cached_mounts(writer)
                 if any(use.is_writable and use.location.contains(link) for use in mounts):
-                    return SnapshotObstacle(f"{writer.display_name} can change the symlink {link}")
+                    return SnapshotBlocker(f"{writer.display_name} can change the symlink {link}")
         try:
-            find = partial(self.get_snapshots(source).find_obstacle, apply_limits=is_limited)
+            find = partial(self.get_snapshots(source).find_blocker, apply_limits=is_limited)
             return await self.workers.run(find)
         except OSError as error:
-            return SnapshotObstacle(SystemFailed(error).message)
+            return SnapshotBlocker(SystemFailed(error).message)
 
     # --- taking snapshots -------------------------------------------------------------------------
 
@@ -153,11 +151,11 @@ class UpdateData(ContainerOperation, kw_only=True):
         for source in await self.claims.users.list_writable_sources(members):
             if await self.workers.run(self.get_snapshots(source).stored.find, name):
                 continue  # an earlier container of this change has it too
-            obstacle = await self._find_obstacle(source, containers[0], is_limited=False)
-            if obstacle is None:
+            blocker = await self._find_blocker(source, containers[0], is_limited=False)
+            if blocker is None:
                 sources.append(source)
-            elif obstacle.is_disk_full:
-                raise Conflict(f"no snapshot of {source.name} can be taken: {obstacle.reason}")
+            elif blocker.is_disk_full:
+                raise Conflict(f"no snapshot of {source.name} can be taken: {blocker.reason}")
         # Under Docker Compose a dependency's successor may exist, and wait for this very call.
         unstarted_ids = set()
         for counterpart in self.registry.list_hidden():

@@ -121,7 +121,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         with enter_netns_at(self._sandbox):
             connections = list_established(include_transitional=True)
         self.open = [
-            self._domains.resolve_order(connection)
+            self._domains.mark_if_busy(connection)
             for connection in connections
             if connection.local_port in self._ports and not connection.remote.is_loopback
         ]

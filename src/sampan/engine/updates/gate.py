@@ -117,7 +117,7 @@ class UpdateGate(ContainerFeature, kw_only=True):
         whether it publishes ports.
         """
         # Not under gVisor, which bypasses the gate.
-        has_visible_listeners = new.replacement_state.listened != ()
+        has_visible_listeners = new.replacement_state.listening_ports != ()
         if not has_visible_listeners:
             return any(list_port_requests(new.config, new.host))
         async with self.registry.lock(new.id):  # held until its exit has been handled
@@ -136,7 +136,7 @@ def has_own_network(container: Container) -> bool:
 def _is_gated(container: Container) -> bool:
     """Return whether the container is a stop-first successor with its own network."""
     is_successor = (
-        container.succession is not None and container.replacement_state.role == ROLE_STOP_FIRST
+        container.replacement is not None and container.replacement_state.role == ROLE_STOP_FIRST
     )
     return is_successor and has_own_network(container)
 

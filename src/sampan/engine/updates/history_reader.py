@@ -107,7 +107,9 @@ class HistoryReader(ContainerOperation, kw_only=True):
             Images=[definition.ImageId, *mounted],
             Config=definition.Request,
             Files=definition.Files,
-            Binds={mount.destination: mount.source for mount in binds if not mount.asked_source},
+            Binds={
+                mount.destination: mount.source for mount in binds if not mount.requested_source
+            },
             MountedFiles=list(container.mounted_files),
             Volumes={
                 mount.Destination: mount.Name
@@ -135,7 +137,7 @@ class HistoryReader(ContainerOperation, kw_only=True):
     def _is_untouched(self, identifier: str) -> bool:
         """Return whether a recorded container still exists and is not being updated."""
         container = self.registry.find(identifier)
-        if container is None or container.succession:
+        if container is None or container.replacement:
             return False
         return not (
             self._is_being_replaced(container) or self.registry.list_counterparts(container.id)
@@ -150,5 +152,5 @@ class HistoryReader(ContainerOperation, kw_only=True):
         """Return whether the container is gone or retired."""
         container = self.registry.find(identifier)
         return container is None or bool(
-            container.succession and container.replacement_state.role == ROLE_RETIRED
+            container.replacement and container.replacement_state.role == ROLE_RETIRED
         )

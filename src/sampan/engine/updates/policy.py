@@ -121,9 +121,9 @@ def _has_exclusive_device(container: Container) -> bool:
 
 def _has_fixed_address(membership: NetworkMembership) -> bool:
     """Return whether a static IPv4, IPv6 or MAC address was requested."""
-    addresses = membership.asked.IPAMConfig
+    addresses = membership.requested.IPAMConfig
     has_address = addresses and (addresses.IPv4Address or addresses.IPv6Address)
-    return bool(membership.asked.MacAddress or has_address)
+    return bool(membership.requested.MacAddress or has_address)
 
 
 def _has_moved_port(old: Container, new: Container) -> bool:

@@ -39,7 +39,7 @@ class DomainConnections:
         ports = self._http_ports - self._pooled_ports
         return connection.local_port in ports and self._is_from_host(connection)
 
-    def resolve_order(self, connection: TcpConnection) -> TcpConnection:
+    def mark_if_busy(self, connection: TcpConnection) -> TcpConnection:
         """Mark a pooled connection as busy if a request may have followed its last response.
 
         Under load, that happens within one tick of the kernel's clock. If the connection is idle

@@ -63,16 +63,16 @@ class UpdateCancelled(Conflict):
 def check_not_cancelled(new_id: ContainerId, registry: ContainerRegistry) -> None:
     """Raise UpdateCancelled if a user stopped, started, removed or renamed either container."""
     new = registry.find(new_id)
-    succession = new.succession if new else None
-    old = registry.find(succession.other) if succession else None
-    if succession is None or old is None or old.name != succession.name:
+    replacement = new.replacement if new else None
+    old = registry.find(replacement.other) if replacement else None
+    if replacement is None or old is None or old.name != replacement.name:
         raise UpdateCancelled("the container was removed or renamed meanwhile")
-    if succession.called_off or (
-        succession.is_start_first and old.state.manually_stopped and not old.state.running
+    if replacement.is_cancelled or (
+        replacement.is_start_first and old.state.manually_stopped and not old.state.running
     ):
         raise UpdateCancelled("the container was stopped meanwhile")
     # Its successor would leave it stopped.
-    if succession.role == ROLE_UNSTARTED and old.state.running:
+    if replacement.role == ROLE_UNSTARTED and old.state.running:
         raise UpdateCancelled("the container was started meanwhile")
 
 
@@ -195,7 +195,7 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         """
         if not container.state.pid:
             exited = f"exited with status {container.state.exit_code}"
-            if container.succession or not container.state.restarting:
+            if container.replacement or not container.state.restarting:
                 raise Conflict(exited)
             detail = f"{exited} and is restarting"
             return Readiness(ReadinessState.FAILING, ReadinessEvidence.NONE, detail)
@@ -229,7 +229,7 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
             return False
         if await self.data.has_changed(container, PROGRESS_WINDOW_S):
             return True
-        if container.succession is None or not container.replacement_state.is_start_first:
+        if container.replacement is None or not container.replacement_state.is_start_first:
             return False
         old = self.registry.find(container.replacement_state.other)
         if old is None or not old.state.pid:

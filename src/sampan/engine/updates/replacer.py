@@ -4,7 +4,7 @@
     stop-first  create -> finish requests -> stop the old one -> snapshot -> start behind a gate
                 -> ready -> open the gate -> COMMIT -> remove the old one
 
-The records are the journal. Before the commit (cutover.py) the new container has a `succession`,
+The records are the journal. Before the commit (cutover.py) the new container has a `replacement`,
 after it the old one; either way that container is hidden from lists and is the one to be removed.
 So `recover` needs nothing else to undo or complete what a killed daemon began. A replacement
 continues when its caller is cancelled.
@@ -127,7 +127,7 @@ class Replacer(ContainerOperation, kw_only=True):
         """
         await self.claims.admit(self.registry.get(reference))
         old = await self.stopper.get_after_start(reference)
-        if old.succession or old.id in self.claims.users.list_updating():
+        if old.replacement or old.id in self.claims.users.list_updating():
             raise AlreadyReplacing(f"container {old.name} is already being replaced")
         if not old.kind.is_updated:
             raise Unsupported(
@@ -250,7 +250,7 @@ class Replacer(ContainerOperation, kw_only=True):
         await self.workers.run(check_sources, old, new.mounts, with_directories=False)
         await self.workers.run(check_devices, old, new)
         stop_first_role = record.ROLE_STOP_FIRST if old.state.running else record.ROLE_UNSTARTED
-        succession = ReplacementState(
+        replacement = ReplacementState(
             stop_first_role if reason else record.ROLE_START_FIRST,
             old.id,
             old.name,
@@ -259,7 +259,7 @@ class Replacer(ContainerOperation, kw_only=True):
             is_prepared=options.is_prepared,
         )
         await pass_point(StoppingPoint.PLANNED)
-        new = replace(new, succession=succession, lineage="" if old.project else old.history_key)
+        new = replace(new, replacement=replacement, lineage="" if old.project else old.history_key)
         self.events.hidden_ids.add(new.id)
         try:
             await self.creator.create_all([replace(planned, container=new)])
@@ -310,7 +310,7 @@ class Replacer(ContainerOperation, kw_only=True):
         await self.starter.start(new.id)
         await options.listener("started", new, "")
         mark = partial(
-            _mark_started, listened=listening_ports, shared=shared_ports, answered=healthy_sites
+            _mark_started, ports=listening_ports, shared=shared_ports, sites=healthy_sites
         )
         await self.registry.update(new.id, mark)
         await pass_point(StoppingPoint.NEW_STARTED)
@@ -457,7 +457,7 @@ class Replacer(ContainerOperation, kw_only=True):
             self.events.hidden_ids.add(container.id)
             if (
                 container.replacement_state.role == record.ROLE_STOP_FIRST
-                and container.replacement_state.listened is not None
+                and container.replacement_state.listening_ports is not None
                 and container.state.pid
             ):
                 self.background.spawn(
@@ -480,16 +480,16 @@ async def _await_recovery(work: Awaitable[object]) -> None:
 
 
 def _mark_started(
-    new: Container, *, listened: frozenset[int], shared: frozenset[int], answered: frozenset[str]
+    new: Container, *, ports: frozenset[int], shared: frozenset[int], sites: frozenset[str]
 ) -> Container:
-    """Return the record with what the old container served; `listened` excludes `shared`."""
-    succession = replace(
+    """Return the record with what the old container served; its own ports exclude `shared`."""
+    replacement = replace(
         new.replacement_state,
-        listened=tuple(listened - shared),
+        listening_ports=tuple(ports - shared),
         shared_ports=tuple(shared),
-        answered=tuple(answered),
+        healthy_sites=tuple(sites),
     )
-    return replace(new, succession=succession)
+    return replace(new, replacement=replacement)
 
 
 def _relink(parent: Container, *, old: ContainerId, new: ContainerId) -> Container:

@@ -38,23 +38,23 @@ def list_baseline_routes(old_owner: Container, new_owner: Container) -> list[Che
 
 
 def derive_old_requirements(
-    old_owner: Container, new_owner: Container, succession: ReplacementState, features: Features
+    old_owner: Container, new_owner: Container, replacement: ReplacementState, features: Features
 ) -> ReadinessRequirements:
     """Return what the old container must do to serve as it did before its update.
 
     It must listen on the published ports that it listened on, and answer the sites that it
     answered.
     """
-    listening_ports = succession.listened or ()
+    listening_ports = replacement.listening_ports or ()
     routes = [
         route
         for route in list_baseline_routes(old_owner, new_owner)
-        if route.site in succession.answered and route.port in listening_ports
+        if route.site in replacement.healthy_sites and route.port in listening_ports
     ]
     return ReadinessRequirements(
         ports=_list_published_ports(old_owner, features).intersection(listening_ports),
         needs_listener=bool(listening_ports),
-        probes=select_probes(routes, succession.answered),
+        probes=select_probes(routes, replacement.healthy_sites),
     )
 
 
@@ -67,7 +67,7 @@ def derive_new_requirements(
     has changed, and on its domains' ports, and answer the probes. Ports that other containers in
     the same network serve are exempt.
     """
-    listening_ports = new.replacement_state.listened or ()
+    listening_ports = new.replacement_state.listening_ports or ()
     routes = add_checks(list_routes(owner), owner.control_labels)
     # Served by other containers in the same network.
     foreign_ports = set(new.replacement_state.shared_ports)
@@ -87,7 +87,7 @@ def derive_new_requirements(
         ports=_list_published_ports(owner, features).intersection(listening_ports) | moved_ports,
         needs_listener=bool(listening_ports),
         domain_ports=domain_ports,
-        probes=select_probes(routes, new.replacement_state.answered),
+        probes=select_probes(routes, new.replacement_state.healthy_sites),
     )
 
 

@@ -106,7 +106,7 @@ class RequestWatch(AbstractContextManager["RequestWatch"]):
             if has_client_resumed(self._previous.get(connection.id, connection), connection):
                 self._finished.add(ports)
             is_proxied = self._domains.is_single_use(connection)
-            resolved = self._domains.resolve_order(connection)
+            resolved = self._domains.mark_if_busy(connection)
             if ports not in self._finished and may_carry_request(resolved, is_proxied=is_proxied):
                 running += 1
         self._previous = {connection.id: connection for connection in connections}

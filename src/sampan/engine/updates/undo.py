@@ -180,7 +180,7 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         reason = reason or _INTERRUPTED_REASON
         if old := self.registry.find(new.replacement_state.other):
             # The problem of a service that its owner has stopped during the undo would never close.
-            is_stopped = (self.registry.find(new.id) or new).replacement_state.called_off
+            is_stopped = (self.registry.find(new.id) or new).replacement_state.is_cancelled
             if down_reason or (is_release_bad and not is_stopped):
                 details = {"image": new.image_name, "image_id": new.image_id, "new": new.id}
                 details |= {
@@ -258,13 +258,13 @@ class UpdateUndo(ContainerOperation, kw_only=True):
             old = self.registry.get(new.replacement_state.other)
             await self.gate.open(old)  # the update may have failed while requests were finishing
             # A killed daemon may have left its stop unfinished.
-            if not new.replacement_state.called_off and (
+            if not new.replacement_state.is_cancelled and (
                 old.state.manually_stopped or not old.state.pid
             ):
                 await self.stopper.restart(old.id)
             await self.watch.await_ready(self.registry.get(old.id), new)
         except (UpdateCancelled, NoSuchContainer):
-            if (self.registry.find(new.id) or new).replacement_state.called_off:
+            if (self.registry.find(new.id) or new).replacement_state.is_cancelled:
                 with suppress(NotModified, NotFound):
                     await self.stopper.stop(new.replacement_state.other)
         except SampanError as error:
@@ -297,5 +297,6 @@ def _make_failure_record(old: Container, reason: str, data: DataReport) -> Faile
 
 def _mark_undone(new: Container, *, outcomes: Sequence[DataOutcome]) -> Container:
     return replace(
-        new, succession=replace(new.replacement_state, role=ROLE_REVERTED, outcomes=tuple(outcomes))
+        new,
+        replacement=replace(new.replacement_state, role=ROLE_REVERTED, outcomes=tuple(outcomes)),
     )

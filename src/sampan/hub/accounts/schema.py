@@ -167,7 +167,7 @@ sessions = Table(
 hub_defaults = Table("hub_defaults", metadata, Column("is_private", Boolean, nullable=False))
 
 
-_ADD_MAKER = make_step(
+_ADD_PARENT_TOKEN = make_step(
     "ALTER TABLE access_tokens ADD COLUMN maker_id VARCHAR(36) "
     "REFERENCES access_tokens (id) ON DELETE CASCADE",
     "CREATE INDEX access_tokens_by_maker ON access_tokens (maker_id)",
@@ -205,5 +205,5 @@ SCHEMA_PART = SchemaPart(
         hub_defaults,
         *TABLES,
     ),
-    steps=(_ADD_MAKER, _ADD_LIMITS, ADD_LOGINS, ADD_ISSUERS, _KEEP_PUBLIC),
+    steps=(_ADD_PARENT_TOKEN, _ADD_LIMITS, ADD_LOGINS, ADD_ISSUERS, _KEEP_PUBLIC),
 )

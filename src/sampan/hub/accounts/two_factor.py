@@ -31,7 +31,7 @@ from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.accounts.users import Account, revoke_sessions
 from sampan.hub.audit.actors import AuditActor
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.log import fields
 from sampan.lib.structs import BaseComponent
@@ -63,8 +63,8 @@ class TwoFactorNotEnabled(Conflict):
 class TwoFactorCodes:
     """Sets up and checks two-factor codes, in the caller's transaction. `clock` is Unix time."""
 
-    def __init__(self, sealer: SecretSealer, *, clock: Callable[[], float] = time.time) -> None:
-        self._sealer = sealer
+    def __init__(self, cipher: SecretCipher, *, clock: Callable[[], float] = time.time) -> None:
+        self._cipher = cipher
         self._clock = clock
 
     def begin_setup(self, connection: Connection, account: Account) -> str:
@@ -80,8 +80,8 @@ class TwoFactorCodes:
             return decrypted
         connection.execute(delete(second_factors).where(of_account))
         secret = base64.b32encode(secrets.token_bytes(SECRET_BYTES)).decode()
-        sealed = self._sealer.seal(secret)
-        connection.execute(insert(second_factors).values(account_id=account.id, secret=sealed))
+        encrypted = self._cipher.encrypt(secret)
+        connection.execute(insert(second_factors).values(account_id=account.id, secret=encrypted))
         return secret
 
     def enable(self, connection: Connection, account: Account, code: str) -> list[str]:
@@ -137,13 +137,13 @@ class TwoFactorCodes:
             codes.append("-".join(code[start : start + 4] for start in range(0, 16, 4)))
         return codes
 
-    def _decrypt(self, sealed: str) -> str:
+    def _decrypt(self, encrypted: str) -> str:
         """Decrypt a secret.
 
         If sealing.key was lost, log an error and return "". Recovery codes then still work.
         """
         try:
-            return self._sealer.unseal(sealed)
+            return self._cipher.decrypt(encrypted)
         except DataLoss as error:
             log.error(fields("codes can't be checked", reason=error.message))
             return ""

@@ -48,14 +48,14 @@ class _LegacyToken(msgspec.Struct, frozen=True):
     description: str = ""
 
 
-async def log_in(call: ApiCall, given: _LoginBody) -> Json | web.Response:
+async def log_in(call: ApiCall, body: _LoginBody) -> Json | web.Response:
     """Check a password or access token, and return `{"token"}` as `_finish_login` does.
 
     A password for an account with two-factor authentication gets a 401 with a ticket instead.
     Raises WrongCredentials, TooManyAttempts.
     """
     services = call.services
-    attempt = LoginAttempt(given.username, given.password, call.address)
+    attempt = LoginAttempt(body.username, body.password, call.address)
     caller = await services.workers.run(services.authenticator.authenticate_first_factor, attempt)
     if caller.account and caller.account.has_codes and caller.scope is None:
         return _make_code_challenge(services.two_factor.issue_ticket(caller.account))
@@ -74,15 +74,15 @@ def _make_code_challenge(ticket: str, message: str = "") -> web.Response:
     )
 
 
-async def log_in_with_code(call: ApiCall, given: _TwoFactorBody) -> Json | web.Response:
+async def log_in_with_code(call: ApiCall, body: _TwoFactorBody) -> Json | web.Response:
     """Exchange a ticket and a two-factor code for `{"token"}`, and audit the login.
 
     A wrong code gives a 401 with the same ticket. Raises TicketExpired, TooManyAttempts.
     """
     check = call.services.two_factor.authenticate
-    ticket = given.login_2fa_token
+    ticket = body.login_2fa_token
     try:
-        account = await call.services.workers.run(check, ticket, given.code, call.address)
+        account = await call.services.workers.run(check, ticket, body.code, call.address)
     except WrongCode as error:
         return _make_code_challenge(ticket, error.message)
     return await _finish_login(call, users.Principal(account))
@@ -98,13 +98,13 @@ async def _finish_login(call: ApiCall, caller: users.Principal) -> Json:
     return body
 
 
-async def issue_api_token(call: ApiCall, given: _TokenLoginBody) -> Json:
+async def issue_api_token(call: ApiCall, body: _TokenLoginBody) -> Json:
     """Exchange a password or access token for `{"access_token"}`, and audit the login.
 
     Raises like `Authenticator.authenticate`, so an account with two-factor authentication needs an
     access token.
     """
-    attempt = LoginAttempt(given.identifier, given.secret, call.address)
+    attempt = LoginAttempt(body.identifier, body.secret, call.address)
     caller = await call.services.workers.run(call.services.authenticator.authenticate, attempt)
     return {"access_token": (await _finish_login(call, caller))["token"]}
 
@@ -138,10 +138,10 @@ def get_profile(call: ApiCall, connection: Connection) -> Json:
     )
 
 
-async def set_password(call: ApiCall, given: _PasswordBody) -> None:
+async def set_password(call: ApiCall, body: _PasswordBody) -> None:
     """Set a user's password and revoke their sessions. Administrators only."""
     call.require_administrator()
-    await call.set_password(call.get_path_param("username"), given.password)
+    await call.set_password(call.get_path_param("username"), body.password)
 
 
 def disable_two_factor(call: ApiCall, connection: Connection) -> None:
@@ -159,7 +159,7 @@ def list_tokens(call: ApiCall, connection: Connection) -> Json:
     return call.page(paging, count, rows, active_count=active)
 
 
-def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Json:
+def create_token(call: ApiCall, connection: Connection, body: _NewToken) -> Json:
     """Create an access token for the caller, and describe it with its secret.
 
     Requires the admin scope. The token gets the widest of the given scopes. If the caller uses an
@@ -169,18 +169,18 @@ def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Jso
     token, value = access_tokens.create(
         connection,
         account.id,
-        label=given.token_label,
-        scope=_parse_scopes(given.scopes),
-        expires_ns=parse_time_ns(given.expires_at or "", "expires_at") or None,
+        label=body.token_label,
+        scope=_parse_scopes(body.scopes),
+        expires_ns=parse_time_ns(body.expires_at or "", "expires_at") or None,
         parent_id=call.caller.token_id,
-        repositories=given.repositories,
+        repositories=body.repositories,
     )
     return serializers.describe_access_token(token, account, value=value)
 
 
-def create_legacy_token(call: ApiCall, connection: Connection, given: _LegacyToken) -> Json:
+def create_legacy_token(call: ApiCall, connection: Connection, body: _LegacyToken) -> Json:
     """Create a token with the admin scope, for the legacy API that has no scopes."""
-    return create_token(call, connection, _NewToken(given.description, [TokenScope.ADMIN]))
+    return create_token(call, connection, _NewToken(body.description, [TokenScope.ADMIN]))
 
 
 def get_token(call: ApiCall, connection: Connection) -> Json:
@@ -190,7 +190,7 @@ def get_token(call: ApiCall, connection: Connection) -> Json:
     return serializers.describe_access_token(token, account)
 
 
-def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
+def edit_token(call: ApiCall, connection: Connection, body: _TokenChange) -> Json:
     """Rename, enable or disable the caller's token, and describe it.
 
     Requires the admin scope. Disabling also disables the tokens that it created. A caller that uses
@@ -200,8 +200,8 @@ def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Js
         connection,
         call.require_account(scope=TokenScope.ADMIN).id,
         call.get_path_param("uuid"),
-        label=given.token_label,
-        is_active=given.is_active,
+        label=body.token_label,
+        is_active=body.is_active,
         parent_id=call.caller.token_id,
     )
     return get_token(call, connection)

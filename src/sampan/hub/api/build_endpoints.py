@@ -72,20 +72,20 @@ def get_source(call: ApiCall, connection: Connection) -> Json:
     Raises SourceNotLinked.
     """
     repository_id = call.require_right(connection).repository.id
-    sealer = call.services.automation.sealer
+    cipher = call.services.automation.cipher
     source = sources.get(connection, repository_id)
     return {
         "source_url": source.url,
         "build_settings": sources.list_rules(connection, repository_id),
-        "envvars": sources.read_arguments(source, sealer),
+        "envvars": sources.read_arguments(source, cipher),
         "poll_interval": source.poll_s,
         "deploy_key": source.deploy_key_public,
         "trigger_url": f"{call.base_url}/hooks/{source.trigger_id}",
-        "trigger_secret": sealer.unseal(source.trigger_secret),
+        "trigger_secret": cipher.decrypt(source.trigger_secret),
     }
 
 
-def set_source(call: ApiCall, connection: Connection, given: _Source) -> Json:
+def set_source(call: ApiCall, connection: Connection, body: _Source) -> Json:
     """Link a source or update the given settings, and return all settings as `get_source` does.
 
     `build_settings` and `envvars` replace the stored rules and build arguments. Raises
@@ -94,18 +94,18 @@ def set_source(call: ApiCall, connection: Connection, given: _Source) -> Json:
     visible = call.require_right(connection)
     automation = call.services.automation
     repository_id = visible.repository.id
-    if given.source_url:
-        automation.link(connection, visible, call.caller, given.source_url)
+    if body.source_url:
+        automation.link(connection, visible, call.caller, body.source_url)
     sources.get(connection, repository_id)
-    if given.build_settings is not None:
-        rules = [BuildRule(**msgspec.structs.asdict(setting)) for setting in given.build_settings]
+    if body.build_settings is not None:
+        rules = [BuildRule(**msgspec.structs.asdict(setting)) for setting in body.build_settings]
         sources.set_rules(connection, repository_id, rules)
-    if given.envvars is not None:
-        lines = "\n".join(f"{name}={value}" for name, value in given.envvars.items())
+    if body.envvars is not None:
+        lines = "\n".join(f"{name}={value}" for name, value in body.envvars.items())
         arguments = sources.parse_arguments(lines)
-        sources.set_arguments(connection, repository_id, arguments, automation.sealer)
-    if given.poll_interval is not None:
-        sources.set_poll_interval(connection, repository_id, given.poll_interval)
+        sources.set_arguments(connection, repository_id, arguments, automation.cipher)
+    if body.poll_interval is not None:
+        sources.set_poll_interval(connection, repository_id, body.poll_interval)
     return get_source(call, connection)
 
 
@@ -122,7 +122,7 @@ def list_all(call: ApiCall, connection: Connection) -> Json:
     return call.page(paging, count, map(_describe_build, builds))
 
 
-def start(call: ApiCall, connection: Connection, given: _BuildRequest) -> Json:
+def start(call: ApiCall, connection: Connection, body: _BuildRequest) -> Json:
     """Queue a build for each rule that matches the ref, and return `{"builds": [...]}`.
 
     Wakes the build runner after the commit.
@@ -130,7 +130,7 @@ def start(call: ApiCall, connection: Connection, given: _BuildRequest) -> Json:
     repository_id = call.require_right(connection).repository.id
     requester = call.caller.name
     build_ids = start_builds(
-        connection, repository_id, given.source_type, given.source_name, requested_by=requester
+        connection, repository_id, body.source_type, body.source_name, requested_by=requester
     )
     call.wake_automation()
     return {"builds": [_describe_build(queue.get(connection, build_id)) for build_id in build_ids]}

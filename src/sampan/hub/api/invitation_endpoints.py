@@ -45,7 +45,7 @@ def _send(call: ApiCall, invitation: Invitation, secret: str) -> Json:
     return _describe(invitation) | ({"invite_url": url} if url else {})
 
 
-async def invite(call: ApiCall, given: _BulkInviteBody) -> Json:
+async def invite(call: ApiCall, body: _BulkInviteBody) -> Json:
     """Create and send invitations, unless `dry_run` is set. Owners only.
 
     Returns `{"invitees": [{"invitee", "status", "invite"}]}`, with `invite` only for a created
@@ -53,19 +53,19 @@ async def invite(call: ApiCall, given: _BulkInviteBody) -> Json:
     TooManyAttempts if the caller exceeds the email rate limit.
     """
     account = call.require_account()
-    if len(given.invitees) > MAX_INVITEES:
+    if len(body.invitees) > MAX_INVITEES:
         raise InvalidArgument(f"at most {MAX_INVITEES} invitees at once")
-    if not given.dry_run:
-        call.services.mailer.charge_account(account.name, len(given.invitees))
-    invitations.parse_role(given.role)
+    if not body.dry_run:
+        call.services.mailer.charge_account(account.name, len(body.invitees))
+    invitations.parse_role(body.role)
 
     def create_invitations(connection: Connection) -> list[tuple[str, str, Invitation | None, str]]:
         organisation, _ = organisations.require_membership(
-            connection, call.caller, given.org, as_owner=True
+            connection, call.caller, body.org, as_owner=True
         )
         rows = []
-        for invitee in given.invitees:
-            status, secret = _invite_one(connection, organisation, given, invitee)
+        for invitee in body.invitees:
+            status, secret = _invite_one(connection, organisation, body, invitee)
             invitation = invitations.find(connection, secret) if secret else None
             rows.append((invitee, status, invitation, secret))
         return rows
@@ -78,7 +78,7 @@ async def invite(call: ApiCall, given: _BulkInviteBody) -> Json:
 
 
 def _invite_one(
-    connection: Connection, organisation: Organisation, given: _BulkInviteBody, invitee: str
+    connection: Connection, organisation: Organisation, body: _BulkInviteBody, invitee: str
 ) -> tuple[str, str]:
     """Invite an email address or a user name; return a status, and the link's secret or "".
 
@@ -91,9 +91,9 @@ def _invite_one(
         return "existing_org_member", ""
     email = invitee if is_address else (account.email if account else "")
     try:
-        if given.dry_run and email:
+        if body.dry_run and email:
             return "invited", ""
-        options = {"role": given.role, "team": given.team}
+        options = {"role": body.role, "team": body.team}
         return "invited", invitations.invite(connection, email, organisation, **options)
     except InvalidArgument:
         return "invalid_email_or_docker_id", ""

@@ -48,13 +48,13 @@ def get_organisation(call: ApiCall, connection: Connection) -> Json:
     )
 
 
-def edit_organisation(call: ApiCall, connection: Connection, given: _OrganisationBody) -> Json:
+def edit_organisation(call: ApiCall, connection: Connection, body: _OrganisationBody) -> Json:
     """Set whether members need two-factor authentication, and describe the organisation.
 
     `?automation=` decides about webhooks and builds that the change would stop.
     """
     organisation = call.require_ownership(connection)
-    required = given.two_factor_required
+    required = body.two_factor_required
     change_two_factor_required(
         connection, organisation, required, parse_automation_choice(call), by=call.require_account()
     )
@@ -113,12 +113,12 @@ def parse_automation_choice(call: ApiCall) -> TakeoverChoice:
     return TakeoverChoice(choice)
 
 
-def set_member(call: ApiCall, connection: Connection, given: _RoleBody) -> Json:
+def set_member(call: ApiCall, connection: Connection, body: _RoleBody) -> Json:
     """Add a member or change their role, and describe the member.
 
     `?automation=` decides about webhooks and builds that the change would stop.
     """
-    role = parse_role(given.role)
+    role = parse_role(body.role)
     name = call.get_path_param("username")
     organisation = call.require_ownership(connection)
     change_member(connection, organisation, name, role, parse_automation_choice(call))
@@ -143,10 +143,10 @@ def list_teams(call: ApiCall, connection: Connection) -> Json:
     return call.paginate(all_teams, serializers.describe_team)
 
 
-def create_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
+def create_team(call: ApiCall, connection: Connection, body: _TeamBody) -> Json:
     """Create a team, write an audit entry, and describe the team. Owners only."""
     team = teams.create(
-        connection, call.require_ownership(connection), given.name or "", given.description or ""
+        connection, call.require_ownership(connection), body.name or "", body.description or ""
     )
     return serializers.describe_team(team)
 
@@ -161,12 +161,12 @@ def get_team(call: ApiCall, connection: Connection) -> Json:
     return serializers.describe_team(_get_team(call, connection))
 
 
-def edit_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
+def edit_team(call: ApiCall, connection: Connection, body: _TeamBody) -> Json:
     """Update the team and describe it. PUT clears an omitted description; PATCH keeps it."""
     team = _get_team(call, connection)
-    name = team.name if given.name is None else given.name
+    name = team.name if body.name is None else body.name
     fallback = "" if call.request.method == "PUT" else team.description
-    description = fallback if given.description is None else given.description
+    description = fallback if body.description is None else body.description
     teams.edit(connection, team, name=name, description=description)
     return serializers.describe_team(
         teams.get(connection, call.require_ownership(connection), name)
@@ -185,13 +185,13 @@ def list_team_members(call: ApiCall, connection: Connection) -> Json:
     return call.paginate(members, lambda member: dict(zip(fields, member, strict=True)))
 
 
-def add_team_member(call: ApiCall, connection: Connection, given: _MemberBody) -> Json:
+def add_team_member(call: ApiCall, connection: Connection, body: _MemberBody) -> Json:
     """Add an organisation member to the team, unless already in it, and return `{"username"}`."""
     team = _get_team(call, connection)
     teams.add_member(
-        connection, call.require_ownership(connection), team, users.get(connection, given.member)
+        connection, call.require_ownership(connection), team, users.get(connection, body.member)
     )
-    return {"username": given.member}
+    return {"username": body.member}
 
 
 def remove_team_member(call: ApiCall, connection: Connection) -> None:

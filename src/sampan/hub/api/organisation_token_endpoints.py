@@ -70,15 +70,15 @@ def list_tokens(call: ApiCall, connection: Connection) -> Json:
     )
 
 
-def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Json:
+def create_token(call: ApiCall, connection: Connection, body: _NewToken) -> Json:
     """Create an access token of the organisation, and describe it with its secret value."""
     token, value = tokens.create(
         connection,
         call.require_ownership(connection),
-        label=given.label,
-        token_limits=_make_limits(given.resources),
-        description=given.description,
-        expires_ns=parse_time_ns(given.expires_at or "", "expires_at") or None,
+        label=body.label,
+        token_limits=_make_limits(body.resources),
+        description=body.description,
+        expires_ns=parse_time_ns(body.expires_at or "", "expires_at") or None,
     )
     return serializers.describe_organisation_token(token, value=value)
 
@@ -89,10 +89,10 @@ def get_token(call: ApiCall, connection: Connection) -> Json:
     return serializers.describe_organisation_token(token)
 
 
-def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
+def edit_token(call: ApiCall, connection: Connection, body: _TokenChange) -> Json:
     """Change the given fields and describe the token; `resources` replaces all its limits."""
     changes = {
-        key: value for key, value in msgspec.structs.asdict(given).items() if value is not None
+        key: value for key, value in msgspec.structs.asdict(body).items() if value is not None
     }
     if "resources" in changes:
         changes["limits"] = _make_limits(changes.pop("resources"))

@@ -92,7 +92,7 @@ def list_repositories(call: ApiCall, connection: Connection) -> Json:
     return call.page(paging, count, rows)
 
 
-def create_repository(call: ApiCall, connection: Connection, given: _NewRepository) -> Json:
+def create_repository(call: ApiCall, connection: Connection, body: _NewRepository) -> Json:
     """Create a repository and return its full object.
 
     The namespace comes from the path, or else the body, or else is the caller's.
@@ -100,11 +100,11 @@ def create_repository(call: ApiCall, connection: Connection, given: _NewReposito
     repository = edits.create(
         connection,
         call.caller,
-        call.request.match_info.get("namespace") or given.namespace or call.caller.name,
-        given.name,
-        is_private=given.is_private,
-        description=given.description,
-        full_description=given.full_description or "",
+        call.request.match_info.get("namespace") or body.namespace or call.caller.name,
+        body.name,
+        is_private=body.is_private,
+        description=body.description,
+        full_description=body.full_description or "",
         quotas=call.services.quotas,
     )
     visible = require_readable(connection, call.caller, repository.namespace, repository.name)
@@ -141,7 +141,7 @@ def _describe(call: ApiCall, connection: Connection, visible: VisibleRepository)
     }
 
 
-def edit_repository(call: ApiCall, connection: Connection, given: _RepositoryChange) -> Json:
+def edit_repository(call: ApiCall, connection: Connection, body: _RepositoryChange) -> Json:
     """Rename, transfer and update the repository as requested, and return its full object.
 
     Updates the descriptions, visibility and immutable tags; omitted fields are unchanged. Requires
@@ -149,28 +149,28 @@ def edit_repository(call: ApiCall, connection: Connection, given: _RepositoryCha
     """
     path = call.repository
     quotas = call.services.quotas
-    if given.name is not None:
-        moves.rename(connection, call.caller, *path, to=given.name)
-    if given.namespace is not None:
-        moves.transfer(connection, call.caller, *path, to=given.namespace, quotas=quotas)
+    if body.name is not None:
+        moves.rename(connection, call.caller, *path, to=body.name)
+    if body.namespace is not None:
+        moves.transfer(connection, call.caller, *path, to=body.namespace, quotas=quotas)
     repository = call.require_right(connection).repository
     edits.edit(
         connection,
         repository,
-        description=given.description,
-        full_description=given.full_description,
-        is_private=given.is_private,
+        description=body.description,
+        full_description=body.full_description,
+        is_private=body.is_private,
         quotas=quotas,
     )
-    if given.immutable_patterns is not None:
-        rules.set_immutable(connection, repository.id, given.immutable_patterns)
+    if body.immutable_patterns is not None:
+        rules.set_immutable(connection, repository.id, body.immutable_patterns)
     return get_repository(call, connection)
 
 
-def set_privacy(call: ApiCall, connection: Connection, given: _Privacy) -> Json:
+def set_privacy(call: ApiCall, connection: Connection, body: _Privacy) -> Json:
     """Make the repository private or public, and return `{}`. Requires the edit right."""
     repository = call.require_right(connection).repository
-    edits.edit(connection, repository, is_private=given.is_private, quotas=call.services.quotas)
+    edits.edit(connection, repository, is_private=body.is_private, quotas=call.services.quotas)
     return {}
 
 

@@ -21,20 +21,20 @@ class _PatternBody(msgspec.Struct, frozen=True):
     regex: str
 
 
-def set_immutable(call: ApiCall, connection: Connection, given: _ImmutableBody) -> Json:
+def set_immutable(call: ApiCall, connection: Connection, body: _ImmutableBody) -> Json:
     """Set the immutable-tag patterns and return the repository's full object.
 
     Enabling without patterns protects all tags; disabling removes the patterns.
     """
-    patterns = (given.immutable_tags_rules or [rules.MATCH_ALL]) if given.immutable_tags else []
+    patterns = (body.immutable_tags_rules or [rules.MATCH_ALL]) if body.immutable_tags else []
     rules.set_immutable(connection, call.require_right(connection).repository.id, patterns)
     return get_repository(call, connection)
 
 
-def verify_immutable(call: ApiCall, connection: Connection, given: _PatternBody) -> Json:
+def verify_immutable(call: ApiCall, connection: Connection, body: _PatternBody) -> Json:
     """Return the tags that a pattern matches, as `{"tags": [...]}`."""
     repository = call.require_right(connection).repository
-    return {"tags": rules.list_matching_tags(connection, repository.id, [given.regex])}
+    return {"tags": rules.list_matching_tags(connection, repository.id, [body.regex])}
 
 
 def get_retention(call: ApiCall, connection: Connection) -> Json:
@@ -48,23 +48,23 @@ def get_retention(call: ApiCall, connection: Connection) -> Json:
     }
 
 
-def set_retention(call: ApiCall, connection: Connection, given: RetentionRule) -> Json | None:
+def set_retention(call: ApiCall, connection: Connection, body: RetentionRule) -> Json | None:
     """Set the repository's rule and return `{"retention": rule}`.
 
     DELETE removes the rule, so that the namespace's applies, and returns None.
     """
-    rule = None if call.request.method == "DELETE" else given
+    rule = None if call.request.method == "DELETE" else body
     rules.set_retention(connection, call.require_right(connection).repository.id, rule)
     return {"retention": rule} if rule else None
 
 
-def preview_retention(call: ApiCall, connection: Connection, given: RetentionRule) -> Json:
+def preview_retention(call: ApiCall, connection: Connection, body: RetentionRule) -> Json:
     """List the tags that a rule would remove and keep now, without changing anything.
 
     Returns `{"removed": [name], "kept": [{"name", "kept_by"}]}`. The rule is validated first.
     """
     verdicts = enforcement.preview(
-        connection, call.require_right(connection).repository.id, check_rule(given)
+        connection, call.require_right(connection).repository.id, check_rule(body)
     )
     kept = [
         {"name": verdict.tag.name, "kept_by": verdict.kept_by}
@@ -84,13 +84,13 @@ def get_namespace_retention(call: ApiCall, connection: Connection) -> Json:
 
 
 def set_namespace_retention(
-    call: ApiCall, connection: Connection, given: RetentionRule
+    call: ApiCall, connection: Connection, body: RetentionRule
 ) -> Json | None:
     """Set the namespace's rule and return `{"retention": rule}`.
 
     DELETE removes the rule and returns None.
     """
-    rule = None if call.request.method == "DELETE" else given
+    rule = None if call.request.method == "DELETE" else body
     rules.set_namespace_retention(
         connection, call.require_namespace_owner(connection, "namespace"), rule
     )

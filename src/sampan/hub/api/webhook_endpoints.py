@@ -68,23 +68,23 @@ def list_all(call: ApiCall, connection: Connection) -> Json:
     return call.paginate(webhooks, describe_pipeline)
 
 
-def create(call: ApiCall, connection: Connection, given: _Pipeline) -> Json:
+def create(call: ApiCall, connection: Connection, body: _Pipeline) -> Json:
     """Create a webhook and describe it with its `secret`.
 
     The name defaults to the target's. Raises InvalidArgument unless there is exactly one target.
     """
-    if len(given.webhooks) != 1:
+    if len(body.webhooks) != 1:
         raise InvalidArgument("a webhook pipeline has exactly one webhook here")
     visible = call.require_right(connection)
-    target = given.webhooks[0]
+    target = body.webhooks[0]
     webhook, secret = hooks.create(
         connection,
         visible.repository.id,
-        name=given.name or target.name,
+        name=body.name or target.name,
         url=target.hook_url,
         creator=choose_webhook_holder(visible, call.caller),
-        sealer=call.services.automation.sealer,
-        secret=given.secret,
+        cipher=call.services.automation.cipher,
+        secret=body.secret,
     )
     return describe_pipeline(webhook) | {"secret": secret}
 

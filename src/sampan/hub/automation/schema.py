@@ -6,8 +6,8 @@
                    `--< builds                                   (queue and history)
 
 A delivery's payload is made once, with the row: retries send equal bytes. `next_try_ns` is when it
-is due; NULL once it has finished. Secrets (of webhooks, deploy keys, build arguments) are sealed
-(encrypted) with a key that isn't in the database (sealing.py).
+is due; NULL once it has finished. Secrets (of webhooks, deploy keys, build arguments) are encrypted
+with a key that isn't in the database (encryption.py).
 """
 
 from sqlalchemy import (
@@ -36,7 +36,7 @@ webhooks = Table(
     make_foreign_key("repository_id", "repositories.id"),
     Column("name", String(100), nullable=False),
     Column("url", Text, nullable=False),
-    Column("secret", Text, nullable=False),  # sealed
+    Column("secret", Text, nullable=False),  # encrypted
     Column("is_active", Boolean, nullable=False, server_default=true()),
     # The account or organisation whose rights the webhook uses (rights.py).
     Column("creator", String(255), nullable=False, server_default=""),
@@ -86,10 +86,10 @@ build_sources = Table(
     make_foreign_key("repository_id", "repositories.id", primary_key=True),
     Column("url", Text, nullable=False),
     Column("trigger_id", String(36), nullable=False, unique=True),
-    Column("trigger_secret", Text, nullable=False),  # sealed
-    Column("deploy_key", Text, nullable=False, server_default=""),  # sealed; "" without one
+    Column("trigger_secret", Text, nullable=False),  # encrypted
+    Column("deploy_key", Text, nullable=False, server_default=""),  # encrypted; "" without one
     Column("deploy_key_public", Text, nullable=False, server_default=""),
-    Column("arguments", Text, nullable=False),  # sealed JSON object
+    Column("arguments", Text, nullable=False),  # encrypted JSON object
     Column("poll_s", BigInteger, nullable=False, server_default="0"),  # 0: isn't polled
     Column("polled_ns", BigInteger, nullable=False, server_default="0"),
     Column("poll_error", String(255), nullable=False, server_default=""),

@@ -29,9 +29,9 @@ from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.runner import BuildRunner
 from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.builds.triggers import InvalidTriggerSignature, PushedRef, parse_trigger
+from sampan.hub.automation.encryption import load_cipher
 from sampan.hub.automation.outgoing import WebhookSender
 from sampan.hub.automation.rights import HolderLostAccess, choose_source_holder, require_holder
-from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
@@ -56,7 +56,7 @@ class Automation:
         self.workers = workers
         self._tokens = tokens
         self._webhook_guard = AddressGuard(tuple(map(parse_network, config.webhook_allow)))
-        self.sealer = load_sealer(config.root)
+        self.cipher = load_cipher(config.root)
         directory = config.root / "builds"
         directory.mkdir(exist_ok=True, mode=0o700)
         self.logs = BuildLogs(directory, workers)
@@ -86,7 +86,7 @@ class Automation:
         """
         self.dispatcher = WebhookDispatcher(
             database=self.database,
-            sealer=self.sealer,
+            cipher=self.cipher,
             sender=WebhookSender(self._webhook_guard),
             base_url=self.config.url,
         )
@@ -100,7 +100,7 @@ class Automation:
             timeout_s=self.config.build_limit_s,
             database=self.database,
             workers=self.workers,
-            sealer=self.sealer,
+            cipher=self.cipher,
             checkout=self._checkout,
             engine=self._engine,
             logs=self.logs,
@@ -114,7 +114,7 @@ class Automation:
             self._scratch,
             self.config.builds_at_once,
         )
-        poller = Poller(self.database, self.sealer, self._checkout, self._scratch, self.runner.wake)
+        poller = Poller(self.database, self.cipher, self._checkout, self._scratch, self.runner.wake)
         tasks.create_task(self.runner.run())
         tasks.create_task(poller.run())
 
@@ -128,7 +128,7 @@ class Automation:
         """
         remote = parse_remote(url, self._checkout.directories)
         holder = choose_source_holder(visible, caller)
-        sources.link(connection, visible.repository.id, remote, holder=holder, sealer=self.sealer)
+        sources.link(connection, visible.repository.id, remote, holder=holder, cipher=self.cipher)
 
     async def read_log(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
         """Return up to `size` bytes of the build's log from `offset`; empty if there is no log."""
@@ -177,7 +177,7 @@ class Automation:
         if source is None:
             raise sources.SourceNotLinked
         body = await _read_body(request)
-        pushed = parse_trigger(request.headers, body, self.sealer.unseal(source.trigger_secret))
+        pushed = parse_trigger(request.headers, body, self.cipher.decrypt(source.trigger_secret))
 
         try:
             build_ids = await self.database.write(_enqueue_pushed, source, pushed)

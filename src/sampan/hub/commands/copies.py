@@ -5,7 +5,7 @@ import sys
 
 from sqlalchemy import Connection
 
-from sampan.hub.automation.sealing import load_sealer
+from sampan.hub.automation.encryption import load_cipher
 from sampan.hub.commands import accounts
 from sampan.hub.commands.subcommands import (
     Columns,
@@ -72,8 +72,8 @@ def _add_copy_rule(args: argparse.Namespace, database: HubDatabase) -> None:
         raise BadHubUsage("--user and --password-stdin must be used together")
     secret = ""
     if args.user:
-        sealer = load_sealer(build_config(args).root)
-        secret = sealer.seal(sys.stdin.readline().rstrip("\r\n"))
+        cipher = load_cipher(build_config(args).root)
+        secret = cipher.encrypt(sys.stdin.readline().rstrip("\r\n"))
     rule = rules.NewReplicationRule(
         name=args.name,
         source=args.source,

@@ -105,7 +105,7 @@ def _test_ldap(settings: LdapSettings, name: str, database: HubDatabase) -> None
         return
     linked = database.read_now(list_linked, LDAP)
     subjects = {
-        person.subject[:MAX_SUBJECT_LENGTH] for person in directory.find_people(list(linked))
+        person.subject[:MAX_SUBJECT_LENGTH] for person in directory.find_users(list(linked))
     }
     _print_result(
         "ldap", f"{settings.server} has {len(subjects)} of the {len(linked)} people with accounts"

@@ -233,7 +233,7 @@ def _open_postgresql(url: sqlalchemy.URL) -> Engine:
             pool_size=MAX_WORKERS,
             max_overflow=MAX_WORKERS,
             pool_pre_ping=True,
-            hide_parameters=True,  # hashes and sealed secrets don't belong in a log's tracebacks
+            hide_parameters=True,  # hashes and secrets don't belong in a log's tracebacks
         )
     except ModuleNotFoundError as error:
         raise Unsupported(

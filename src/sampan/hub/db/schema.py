@@ -45,8 +45,8 @@ Identifier = BigInteger().with_variant(Integer, "sqlite")  # SQLite auto-numbers
 
 DIGEST_LENGTH = 140  # sha512 and its prefix
 # states of a blob: see v2/gc.py
-# ARRIVING: the row exists, but the bytes may not be in storage yet.
-ARRIVING = "arriving"
+# PENDING: the row exists, but the bytes may not be in storage yet.
+PENDING = "arriving"
 LIVE = "live"
 DELETING = "deleting"
 BLOB = "blob"

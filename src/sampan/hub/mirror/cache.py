@@ -37,7 +37,7 @@ class CachedReference(msgspec.Struct, frozen=True):
     digest: str
     media_type: str
     # When the upstream was last checked, in Unix time.
-    asked_s: float
+    checked_s: float = msgspec.field(name="asked_s")
 
 
 class MirrorCacheStore:

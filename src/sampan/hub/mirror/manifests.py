@@ -116,7 +116,7 @@ class MirrorManifestCache(BaseComponent):
     ) -> bool:
         """Return whether the reference is a digest or fresh, or its registry is in backoff."""
         now = self.clock()
-        is_fresh = 0 <= now - resolved.asked_s < self.age_s
+        is_fresh = 0 <= now - resolved.checked_s < self.age_s
         return is_digest(reference) or is_fresh or now < self._backoff_until.get(upstream.name, 0.0)
 
     async def _revalidate(

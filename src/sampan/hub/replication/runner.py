@@ -15,7 +15,7 @@ from msgspec import field
 from sqlalchemy import Connection, select
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import (
     MANIFEST,
@@ -61,7 +61,7 @@ class ReplicationRunner(BaseComponent):
     """Runs copy rules. `local_address` is the HOST:PORT at which this hub reaches itself."""
 
     database: HubDatabase
-    sealer: SecretSealer
+    cipher: SecretCipher
     local_address: str
     make_token: TokenFactory
     proxies: Proxies
@@ -238,7 +238,7 @@ class ReplicationRunner(BaseComponent):
             return Credentials(registry_token=self.make_token(rule.creator, name, actions))
         if not rule.username:
             return ANONYMOUS
-        return Credentials(username=rule.username, password=self.sealer.unseal(rule.secret))
+        return Credentials(username=rule.username, password=self.cipher.decrypt(rule.secret))
 
 
 class _RunLog:

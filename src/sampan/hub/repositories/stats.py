@@ -49,7 +49,7 @@ class OwnerUsage(Struct, frozen=True):
     quota_bytes: int | None
     # The number of private repositories, and the limit on that number.
     private: int
-    private_most: int | None
+    private_limit: int | None
 
 
 class StorageUsageCache:

@@ -145,7 +145,7 @@ class LdapDirectory:
 
         return self._run_limited(operation)
 
-    def find_people(self, subjects: Sequence[str]) -> list[Person]:
+    def find_users(self, subjects: Sequence[str]) -> list[Person]:
         """Return the users among `subjects` who may sign in.
 
         Searches in batches, because many servers limit the result size. Raises LdapUnavailable,

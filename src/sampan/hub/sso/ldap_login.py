@@ -28,7 +28,7 @@ class DirectoryLookup(Protocol):
 
     def authenticate(self, name: str, password: str) -> Person | None: ...
 
-    def find_people(self, subjects: Sequence[str]) -> list[Person]: ...
+    def find_users(self, subjects: Sequence[str]) -> list[Person]: ...
 
 
 class LdapAuthenticator(Struct, frozen=True):
@@ -66,7 +66,7 @@ class LdapAuthenticator(Struct, frozen=True):
         """
         linked = self.database.read_now(list_linked, self.rules.provider)
         try:
-            directory_users = self.directory.find_people(list(linked))
+            directory_users = self.directory.find_users(list(linked))
         except Unavailable as error:
             log.warning(fields("people not checked", reason=error.message))
             return

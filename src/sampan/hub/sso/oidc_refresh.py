@@ -25,7 +25,7 @@ from sampan.errors import DataLoss, Unavailable
 from sampan.hub.accounts import users
 from sampan.hub.accounts.login_tables import outside_logins
 from sampan.hub.accounts.users import Account
-from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.sso import identities
 from sampan.hub.sso.identities import AdmissionRules, Person
@@ -41,7 +41,7 @@ def store_refresh_token(
     connection: Connection,
     rules: AdmissionRules,
     account: Account,
-    sealed: str | None,
+    encrypted: str | None,
     *,
     old: str = "",
 ) -> None:
@@ -50,7 +50,7 @@ def store_refresh_token(
     condition = (link.provider == rules.provider) & (link.account_id == account.id)
     if old:
         condition &= link.refresh_token == old
-    connection.execute(update(outside_logins).where(condition).values(refresh_token=sealed))
+    connection.execute(update(outside_logins).where(condition).values(refresh_token=encrypted))
 
 
 class OidcRevalidator(Struct, frozen=True):
@@ -58,7 +58,7 @@ class OidcRevalidator(Struct, frozen=True):
 
     provider: OidcProvider
     rules: AdmissionRules
-    sealer: SecretSealer
+    cipher: SecretCipher
     database: HubDatabase
 
     async def revalidate(self) -> None:
@@ -68,7 +68,7 @@ class OidcRevalidator(Struct, frozen=True):
         """
         for link in await self.database.read(self._list_due):
             try:
-                old = self.sealer.unseal(link.refresh_token)
+                old = self.cipher.decrypt(link.refresh_token)
                 token, person = await self.provider.refresh(old, link.subject)
             except Unavailable as error:
                 log.warning(fields("people not checked", reason=error.message))
@@ -96,14 +96,14 @@ class OidcRevalidator(Struct, frozen=True):
         An accepted token also marks the user as seen, and `person` updates the teams. Does nothing
         for a deleted account.
         """
-        sealed = self.sealer.seal(token) if token else None
+        encrypted = self.cipher.encrypt(token) if token else None
 
         def store(connection: Connection) -> None:
             account = users.find_by_id(connection, link.account_id)
             if account is None:
                 return
-            store_refresh_token(connection, self.rules, account, sealed, old=link.refresh_token)
-            if sealed:
+            store_refresh_token(connection, self.rules, account, encrypted, old=link.refresh_token)
+            if encrypted:
                 identities.record_seen(connection, self.rules.provider, account)
             if person:
                 identities.sync_teams(connection, account, person.groups, self.rules.teams)

@@ -45,9 +45,9 @@ def list_linked(connection: Connection, provider: str) -> dict[str, str]:
 
 
 def find_changes(
-    connection: Connection, rules: AdmissionRules, people_by_subject: Mapping[str, Person | None]
+    connection: Connection, rules: AdmissionRules, users_by_subject: Mapping[str, Person | None]
 ) -> list[AccountChange]:
-    """Find the accounts in `people_by_subject` that differ from the directory.
+    """Find the accounts in `users_by_subject` that differ from the directory.
 
     These are active accounts whose person is None or whose mapped teams differ, and suspended
     accounts whose person has returned.
@@ -60,9 +60,9 @@ def find_changes(
     )
     changes = []
     for row in rows:
-        if row.subject not in people_by_subject:  # linked after the directory was queried
+        if row.subject not in users_by_subject:  # linked after the directory was queried
             continue
-        person = people_by_subject[row.subject]
+        person = users_by_subject[row.subject]
         if person is None:
             differs = row.is_active
         else:
@@ -118,13 +118,13 @@ def apply_change(connection: Connection, rules: AdmissionRules, change: AccountC
     identities.sync_teams(connection, account, change.person.groups, rules.teams)
 
 
-def suspend_unseen(connection: Connection, provider: str, days: int) -> None:
+def suspend_unconfirmed(connection: Connection, provider: str, days: int) -> None:
     """Suspend the active accounts that the provider has not confirmed for `days`.
 
     Skips accounts with a refresh token or a local password and, for OpenID Connect, those that also
     use LDAP.
     """
-    for account in _list_unseen(connection, provider, days):
+    for account in _list_unconfirmed(connection, provider, days):
         suspend_until_seen(connection, provider, account, f"no sign-in for {days} days")
 
 
@@ -135,7 +135,9 @@ def mark_due_warnings(connection: Connection, provider: str, days: int) -> list[
     """
     if days <= WARNING_DAYS:
         return []
-    unseen = _list_unseen(connection, provider, days - WARNING_DAYS, ~outside_logins.c.is_warned)
+    unseen = _list_unconfirmed(
+        connection, provider, days - WARNING_DAYS, ~outside_logins.c.is_warned
+    )
     unseen = [account for account in unseen if access_tokens.list_tokens(connection, account.id)[2]]
     ids = [account.id for account in unseen]
     condition = (outside_logins.c.provider == provider) & outside_logins.c.account_id.in_(ids)
@@ -143,7 +145,7 @@ def mark_due_warnings(connection: Connection, provider: str, days: int) -> list[
     return unseen
 
 
-def _list_unseen(
+def _list_unconfirmed(
     connection: Connection, provider: str, days: int, *conditions: ColumnElement[bool]
 ) -> list[Account]:
     """Return the active accounts that weren't seen for `days` and have no refresh token.

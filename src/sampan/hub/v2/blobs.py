@@ -26,10 +26,10 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.rows import has_rows
 from sampan.hub.db.schema import (
-    ARRIVING,
     BLOB,
     DELETING,
     LIVE,
+    PENDING,
     blobs,
     manifest_references,
     repository_blobs,
@@ -145,7 +145,7 @@ class BlobService(BaseComponent, kw_only=True):
     def _discard_unpublished(self, digest: str) -> None:
         """Remove the blob's data and row under the sweep lock, if it is `arriving` and unlinked."""
         linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
-        is_abandoned = (blobs.c.digest == digest) & (blobs.c.state == ARRIVING) & ~linked
+        is_abandoned = (blobs.c.digest == digest) & (blobs.c.state == PENDING) & ~linked
         mark = update(blobs).where(is_abandoned).values(state=DELETING)
         with self.sweep_lock.hold():
             if not self.database.write_now(lambda connection: connection.execute(mark).rowcount):
@@ -227,7 +227,7 @@ def _claim(connection: Connection, upload: VerifiedUpload) -> str:
     now = time.time_ns()
     connection.execute(
         repositories.get_dialect_insert(connection)(blobs)
-        .values(digest=digest, size=size, state=ARRIVING, created_ns=now, touched_ns=now)
+        .values(digest=digest, size=size, state=PENDING, created_ns=now, touched_ns=now)
         .on_conflict_do_nothing()
     )
     connection.execute(

@@ -54,9 +54,9 @@ from sqlalchemy import (
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.schema import (
-    ARRIVING,
     DELETING,
     LIVE,
+    PENDING,
     blobs,
     manifest_references,
     manifests,
@@ -299,7 +299,7 @@ class HubGarbageCollector(BaseComponent, kw_only=True):
 def _match_garbage_blobs(cutoff_ns: int) -> ColumnElement[bool]:
     """Build the SQL condition for unlinked or `arriving` blobs untouched since the cutoff."""
     return _match_unlinked_blobs(cutoff_ns) | and_(
-        blobs.c.touched_ns < cutoff_ns, blobs.c.state == ARRIVING
+        blobs.c.touched_ns < cutoff_ns, blobs.c.state == PENDING
     )
 
 

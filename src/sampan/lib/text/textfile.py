@@ -21,7 +21,7 @@ _BYTE_ORDER_MARKS = (
 
 
 class NotText(ValueError):
-    """A file isn't valid text. The message names the first bad line, and the remedy."""
+    """A file isn't valid text. The message names the first bad line, and the fix."""
 
 
 def decode_text(content: bytes) -> str:

@@ -68,7 +68,7 @@ def delete_element(kind: AddressType, table: str, name: str, address: bytes) -> 
     )
 
 
-def look_up(name: str, *, verdict: bool = False) -> bytes:
+def make_lookup(name: str, *, verdict: bool = False) -> bytes:
     """Return the expression that looks up register 1 in a set, or in a map of verdicts."""
     extra_attrs = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
     return nf.make_expression("lookup", pack_text(1, name), nf.be32(2, 1), *extra_attrs)

@@ -91,7 +91,7 @@ class EndpointDevices:
             )
             has_route = endpoint.direct or endpoint.gateway or endpoint.gateway6
             if network.has_parent and network.has_egress and not has_route:
-                endpoint = replace(endpoint, outside=True)
+                endpoint = replace(endpoint, is_external=True)
             if not network.has_parent:
                 name = bridge.make_port_name(self._settings.veth_prefix, endpoint.id)
                 endpoint = replace(endpoint, host_interface=name)

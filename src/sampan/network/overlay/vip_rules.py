@@ -102,7 +102,7 @@ def _make_empty_table(family: _Family, vni: int, *, keep_established: bool) -> l
         Chain(family.ip, table, name) for name in ("services", "unserved", "output", "prerouting")
     )
     destination = nf.load_payload(1, *family.destination)
-    refused = destination, nfsets.look_up(_REFUSED)
+    refused = destination, nfsets.make_lookup(_REFUSED)
     tcp = nf.load_meta(_L4PROTO), nf.compare_register(bytes([socket.IPPROTO_TCP]))
     unreachable = nf.make_expression("reject", nf.be32(1, 0), attr(2, family.unreachable))
     accept_established = nfchains.add_rule(
@@ -119,7 +119,7 @@ def _make_empty_table(family: _Family, vni: int, *, keep_established: bool) -> l
             prerouting, nfchains.PREROUTING, kind="nat", priority=_NAT_PRIORITY
         ),
         *([accept_established] if keep_established else []),
-        nfchains.add_rule(services_chain, destination, nfsets.look_up(_SERVED, verdict=True)),
+        nfchains.add_rule(services_chain, destination, nfsets.make_lookup(_SERVED, verdict=True)),
         nfchains.jump(output, services_chain.name),
         nfchains.jump(prerouting, services_chain.name),
         nfchains.add_rule(unserved, *refused, *tcp, _RESET),

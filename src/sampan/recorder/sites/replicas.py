@@ -18,7 +18,7 @@ def list_comparable(
     replicas = []
     for container in sorted(serving, key=lambda member: member.name):
         health = container.state.health
-        if container.succession or (health and health.status != HEALTH_HEALTHY):
+        if container.replacement or (health and health.status != HEALTH_HEALTHY):
             continue
         routes = list_checked_routes(container)
         replicas += [(container, route) for route in routes if route.site == site]

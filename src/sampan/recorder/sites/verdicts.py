@@ -21,7 +21,7 @@ _EXPIRY_WARNING = timedelta(days=7)
 
 class SiteState(Enum):
     # Healthy.
-    WELL = auto()
+    HEALTHY = auto()
     FAILING = auto()
     STOPPED = auto()  # by its owner
     UNKNOWN = auto()  # no evidence either way
@@ -32,7 +32,7 @@ class SiteVerdict(Struct, frozen=True):
     reason: str = ""
 
 
-HEALTHY = SiteVerdict(SiteState.WELL)
+HEALTHY = SiteVerdict(SiteState.HEALTHY)
 STOPPED = SiteVerdict(SiteState.STOPPED)
 UNKNOWN = SiteVerdict(SiteState.UNKNOWN)
 
@@ -43,7 +43,7 @@ def make_failure(reason: str) -> SiteVerdict:
 
 def list_serving(members: Sequence[Container]) -> list[Container]:
     """Return the containers that could answer now, without those that an update is stopping."""
-    updates = [member.succession for member in members if member.succession]
+    updates = [member.replacement for member in members if member.replacement]
     stopped_first = {
         update.other for update in updates if update.role in {ROLE_STOP_FIRST, ROLE_REVERTED}
     }

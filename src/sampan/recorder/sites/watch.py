@@ -263,8 +263,8 @@ class SiteWatch(ContainerOperation, kw_only=True):
             return True
         for member in site.members:
             problem = self.problems.get(find_subject(member))
-            if problem and max(problem.gravity, facts.rate_severity(problem.fault)) > 1:
-                is_recent = time.time() - problem.fault.Time < 2 * self.settings.poll_interval_s
+            if problem and max(problem.severity, facts.rate_severity(problem.failure)) > 1:
+                is_recent = time.time() - problem.failure.Time < 2 * self.settings.poll_interval_s
                 if is_recent or not member.state.pid or is_failing(member, problem.since_s):
                     return True
         return False
@@ -335,7 +335,7 @@ async def open_site_watch(
 
 def _rank(container: Container) -> tuple[bool, int]:
     """Return a sort key that prefers running containers outside an update, then newer ones."""
-    return bool(container.state.pid and not container.succession), container.created_ns
+    return bool(container.state.pid and not container.replacement), container.created_ns
 
 
 def _make_healthy_mark(route: CheckedRoute, members: list[Container]) -> str:

@@ -81,8 +81,8 @@ class SwarmWatch:
                 # With `is_down`, a later crash on this node doesn't count as a worse problem.
                 entries.append(FactEntry(health.failure, is_down=problem is None))
             elif health.outage and problem is None:
-                lasted_s = time.monotonic() - self._outage_since_s[subject]
-                if lasted_s >= self._settings.cooldown_s / 4:
+                duration_s = time.monotonic() - self._outage_since_s[subject]
+                if duration_s >= self._settings.cooldown_s / 4:
                     entries.append(FactEntry(health.outage))
         self._seen_failures = {
             subject: health.failure.Time
@@ -102,8 +102,8 @@ class SwarmWatch:
         if problem is None:
             return is_job or time.time() - failure.Time < self._settings.cooldown_s
         # If the task ran on this node, its exit is already recorded, with its log lines.
-        is_recorded = failure.ContainerId and failure.ContainerId == problem.fault.ContainerId
-        return not is_recorded and failure.Time > problem.fault.Time
+        is_recorded = failure.ContainerId and failure.ContainerId == problem.failure.ContainerId
+        return not is_recorded and failure.Time > problem.failure.Time
 
     def map_outages(self) -> dict[str, RecordedFact | None]:
         """Return each subject with its outage. The result is empty unless this is a manager."""

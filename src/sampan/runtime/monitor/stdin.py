@@ -87,7 +87,7 @@ class Stdin:
             while self._buffer:
                 del self._buffer[: os.write(self._fd, self._buffer)]
         except BlockingIOError:
-            self._wait_until_writable()
+            self._watch_for_writing()
             return
         except OSError:
             self._on_hangup()
@@ -99,7 +99,7 @@ class Stdin:
         else:
             self._loop.change(self._fd, 0)
 
-    def _wait_until_writable(self) -> None:
+    def _watch_for_writing(self) -> None:
         """Poll the descriptor for writing; does not block."""
         if self._terminal:
             self._loop.forget(self._fd)

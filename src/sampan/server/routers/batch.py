@@ -22,7 +22,7 @@ from sampan.server.errors import describe_failure
 from sampan.server.legacy_create import adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
-from sampan.wire.batch import BringUpRequest, WantedContainer
+from sampan.wire.batch import BatchContainer, BringUpRequest
 
 
 class BatchRouter(BaseComponent, kw_only=True):
@@ -40,7 +40,7 @@ class BatchRouter(BaseComponent, kw_only=True):
         )
 
 
-def _parse_container(call: EngineCall, spec: WantedContainer) -> RequestedContainer:
+def _parse_container(call: EngineCall, spec: BatchContainer) -> RequestedContainer:
     """Convert one entry, adapting its create request and port warnings to the API version."""
     return RequestedContainer(
         name=spec.Name,

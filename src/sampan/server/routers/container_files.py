@@ -8,7 +8,7 @@ from sampan.engine.project_files import ProjectFileState, describe_files
 from sampan.errors import InvalidArgument
 from sampan.server import streams
 from sampan.server.call import EngineCall
-from sampan.server.outlet import SocketOutlet
+from sampan.server.direct_writer import DirectBodyWriter
 from sampan.server.routes import EngineRoute, json_route
 from sampan.wire.containers import ContainerConfig
 
@@ -43,10 +43,10 @@ class ContainerFilesRouter:
 
     async def read(self, call: EngineCall) -> web.StreamResponse:
         """Send a path of the container as a tar archive, with its metadata in STAT_HEADER."""
-        outlet = SocketOutlet(call)
-        path_stat, chunks = await self.archives.get(call.params["id"], _read_path(call), outlet)
+        writer = DirectBodyWriter(call)
+        path_stat, chunks = await self.archives.get(call.params["id"], _read_path(call), writer)
         headers = {STAT_HEADER: path_stat.encode_header()}
-        return await streams.send_bytes(call, chunks, TAR, headers=headers, outlet=outlet)
+        return await streams.send_bytes(call, chunks, TAR, headers=headers, writer=writer)
 
     async def write(self, call: EngineCall) -> web.Response:
         """Extract the request's tar archive into a path of the container; respond 200."""
@@ -66,9 +66,9 @@ class ContainerFilesRouter:
 
     async def export(self, call: EngineCall) -> web.StreamResponse:
         """Stream the container's file system as a tar, typed application/octet-stream."""
-        outlet = SocketOutlet(call)
-        chunks = self._changes.export(call.params["id"], outlet)
-        return await streams.send_bytes(call, chunks, "application/octet-stream", outlet=outlet)
+        writer = DirectBodyWriter(call)
+        chunks = self._changes.export(call.params["id"], writer)
+        return await streams.send_bytes(call, chunks, "application/octet-stream", writer=writer)
 
     async def commit(self, call: EngineCall) -> web.Response:
         """Commit a container, pausing it by default; reply 201 with the image's `Id`.

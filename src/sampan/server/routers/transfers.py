@@ -13,7 +13,7 @@ from sampan.lib.structs import BaseComponent
 from sampan.oci.platform import Platform
 from sampan.server import streams
 from sampan.server.call import EngineCall
-from sampan.server.outlet import SocketOutlet
+from sampan.server.direct_writer import DirectBodyWriter
 from sampan.server.routes import EngineRoute
 
 TAR = "application/x-tar"
@@ -105,6 +105,6 @@ class TransfersRouter(BaseComponent, kw_only=True):
 
     async def _send_archive(self, call: EngineCall, names: Sequence[str]) -> web.StreamResponse:
         """Stream the images as one tar archive, limited to the query's `platform` values."""
-        outlet = SocketOutlet(call)
-        chunks = self.saver.save(names, call.repeated_platforms(), outlet)
-        return await streams.send_bytes(call, chunks, TAR, outlet=outlet)
+        writer = DirectBodyWriter(call)
+        chunks = self.saver.save(names, call.repeated_platforms(), writer)
+        return await streams.send_bytes(call, chunks, TAR, writer=writer)

@@ -155,14 +155,14 @@ def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReactio
     The current content joins the history, whose oldest entries are dropped to fit the limits.
     """
     previous = ContentRevision(
-        number=item.edition, data=item.spec.Data, since_ns=item.since_ns or item.created_ns
+        number=item.revision, data=item.spec.Data, since_ns=item.since_ns or item.created_ns
     )
     return replace(
         item,
         spec=replace(item.spec, Data=data),
-        edition=item.edition + 1,
+        revision=item.revision + 1,
         since_ns=now_ns,
-        earlier=tuple(_limit_revisions((previous, *item.earlier), len(data))),
+        previous_revisions=tuple(_limit_revisions((previous, *item.previous_revisions), len(data))),
         signal=reaction.signal,
     )
 
@@ -172,10 +172,12 @@ def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
 
     Raises FailedPrecondition if there is no previous content.
     """
-    if not item.earlier:
+    if not item.previous_revisions:
         raise FailedPrecondition(f"{item.KIND} {item.spec.Name} has no previous content")
-    last, *older = item.earlier
-    return replace_content(replace(item, earlier=tuple(older)), last.data, now_ns, reaction)
+    last, *older = item.previous_revisions
+    return replace_content(
+        replace(item, previous_revisions=tuple(older)), last.data, now_ns, reaction
+    )
 
 
 def _limit_revisions(earlier: Sequence[ContentRevision], size: int) -> Iterator[ContentRevision]:
@@ -203,12 +205,12 @@ def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
 
 def view_revisions(item: Secret | Config) -> list[RevisionView] | None:
     """Return the content revisions, newest first; None if the content never changed."""
-    if item.edition == 1:
+    if item.revision == 1:
         return None
-    current = ContentRevision(number=item.edition, data="", since_ns=item.since_ns)
+    current = ContentRevision(number=item.revision, data="", since_ns=item.since_ns)
     return [
         RevisionView(Number=revision.number, CreatedAt=gotime.format_ns(revision.since_ns))
-        for revision in (current, *item.earlier)
+        for revision in (current, *item.previous_revisions)
     ]
 
 

@@ -119,7 +119,7 @@ def _strip_status(task: Task) -> Task:
 
 def _strip_history(item: Item) -> Item:
     """Return a secret or config without its history, version and update time, for nodes."""
-    return replace(item, earlier=(), version=0, updated_ns=0)
+    return replace(item, previous_revisions=(), version=0, updated_ns=0)
 
 
 def _list_changed(current: dict[str, Item], previous: dict[str, Item]) -> list[Item]:

@@ -61,7 +61,8 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     cluster_id: str = ""
     role: str = ""
     managers: dict[str, str] = {}
-    founded: bool = False  # this node initialized the swarm's store
+    # This node initialized the swarm's store.
+    is_bootstrapped: bool = msgspec.field(name="founded", default=False)
     store_joined: bool = False
     external: bool = False  # the store is in an external etcd
     availability: str = ""
@@ -75,7 +76,8 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     renewed_s: int = 0  # Unix time; a renewed certificate is backdated
     data_keys: tuple[bytes, ...] = ()
     unlock_key: str = ""  # with which the file is encrypted
-    founding: Cluster | None = None  # the new cluster of `init`, until it is in the store
+    # The new cluster of `init`, until it is in the store.
+    initial_cluster: Cluster | None = msgspec.field(name="founding", default=None)
 
 
 class _KeyringEnvelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -87,21 +89,21 @@ class MembershipFiles(msgspec.Struct, frozen=True):
     """Reads and writes a member's files. All methods block."""
 
     # The persistent directory, <data-root>/swarm.
-    folder: Path
+    directory: Path
     # The runtime directory, <exec-root>/swarm.
     runtime: Path
 
     @property
     def etcd_dir(self) -> Path:
-        return self.folder / "etcd"
+        return self.directory / "etcd"
 
     @property
     def backups_dir(self) -> Path:
-        return self.folder / "backups"
+        return self.directory / "backups"
 
     @property
     def worker_dir(self) -> Path:
-        return self.folder / "worker"
+        return self.directory / "worker"
 
     @property
     def tls(self) -> NodeTlsFiles:
@@ -113,22 +115,22 @@ class MembershipFiles(msgspec.Struct, frozen=True):
 
     def load_state(self) -> MemberState | None:
         """Return the saved state, or None outside of a swarm. Raises DataLoss."""
-        return _load_json(self.folder / "state.json", MemberState)
+        return _load_json(self.directory / "state.json", MemberState)
 
     def save_state(self, state: MemberState) -> None:
         """Write state.json atomically, creating its directory if needed."""
-        self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        write_atomic(self.folder / "state.json", msgspec.json.encode(state))
+        self.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        write_atomic(self.directory / "state.json", msgspec.json.encode(state))
 
     @property
     def is_locked(self) -> bool:
         """Return whether the stored keyring is encrypted with an unlock key."""
-        envelope = _load_json(self.folder / "keyring", _KeyringEnvelope)
+        envelope = _load_json(self.directory / "keyring", _KeyringEnvelope)
         return envelope is not None and bool(envelope.nonce)
 
     def load_keyring(self, unlock_key: str = "") -> Keyring | None:
         """Return the decrypted keyring, or None if missing. Raises WrongUnlockKey or DataLoss."""
-        envelope = _load_json(self.folder / "keyring", _KeyringEnvelope)
+        envelope = _load_json(self.directory / "keyring", _KeyringEnvelope)
         if envelope is None:
             return None
         body = envelope.body
@@ -147,9 +149,10 @@ class MembershipFiles(msgspec.Struct, frozen=True):
         if keyring.unlock_key:
             nonce = secrets.token_bytes(_NONCE_BYTES)
             body = AESGCM(tokens.parse_unlock_key(keyring.unlock_key)).encrypt(nonce, body, None)
-        self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        self.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_atomic(
-            self.folder / "keyring", msgspec.json.encode(_KeyringEnvelope(body=body, nonce=nonce))
+            self.directory / "keyring",
+            msgspec.json.encode(_KeyringEnvelope(body=body, nonce=nonce)),
         )
         self.write_tls_files(keyring)
 
@@ -170,8 +173,8 @@ class MembershipFiles(msgspec.Struct, frozen=True):
 
     def delete_all(self) -> None:
         """Delete all files, ignoring errors; `state.json` goes first, which ends the membership."""
-        (self.folder / "state.json").unlink(missing_ok=True)
-        shutil.rmtree(self.folder, ignore_errors=True)
+        (self.directory / "state.json").unlink(missing_ok=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
         shutil.rmtree(self.runtime, ignore_errors=True)
 
 

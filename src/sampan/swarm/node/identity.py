@@ -88,7 +88,7 @@ def make_member_settings(identity: NodeIdentity) -> MemberSettings:
         client_port=find_free_port(),
         peer_listen=peer_listen,
         peer_advertise=peer_advertise,
-        joins=not state.founded,
+        joins=not state.is_bootstrapped,
         token=state.cluster_id,
         is_alone=state.store_joined and set(state.managers) == {state.node_id},
         tls=identity.files.tls,

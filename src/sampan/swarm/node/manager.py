@@ -228,7 +228,7 @@ class ManagerRole:
             force_new_cluster = False  # the restore already created a new cluster
         if self._identity.state.store_joined:
             keyring = self._identity.keyring
-            is_initializing = keyring is not None and keyring.founding is not None
+            is_initializing = keyring is not None and keyring.initial_cluster is not None
             if not settings.has_been_member and not is_initializing:
                 raise StoreMissing(settings.data_dir)  # etcd would create an empty store
             if settings.has_been_member and is_initializing:
@@ -255,7 +255,7 @@ class ManagerRole:
         await identity.save_state(replace(identity.state, store_joined=True, external=True))
         keyring = identity.keyring
         await external.ensure_ownership(
-            is_initializing=keyring is not None and keyring.founding is not None
+            is_initializing=keyring is not None and keyring.initial_cluster is not None
         )
         stack.push_async_callback(external.election.resign)
 
@@ -387,7 +387,7 @@ async def create_first_objects(
     external etcd.
     """
     assert identity.keyring is not None
-    cluster = identity.keyring.founding
+    cluster = identity.keyring.initial_cluster
     if cluster is None:
         return
     if not store.tables.count(Cluster):
@@ -398,7 +398,7 @@ async def create_first_objects(
             manager = replace(manager, member_id=member_id, peer_url=peer_url)
         node = replace(node, manager=manager, tls=describe_issuer(cluster))
         await store.apply(Create(cluster), Create(node), Create(make_ingress_network()))
-    await identity.save_keyring(replace(identity.keyring, founding=None))
+    await identity.save_keyring(replace(identity.keyring, initial_cluster=None))
 
 
 async def become_only_manager(

@@ -256,7 +256,7 @@ class MemberRole:
         self.manager = None
         await self._workers.run(identity.files.delete_store)
         await identity.save_state(
-            replace(identity.state, store_joined=False, founded=False, external=False)
+            replace(identity.state, store_joined=False, is_bootstrapped=False, external=False)
         )
         await identity.save_keyring(replace(self._keyring, data_keys=(), unlock_key=""))
         self._start_exchange()

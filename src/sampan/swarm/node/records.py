@@ -66,7 +66,7 @@ def make_init_state(
         cluster_id=cluster.id,
         role="manager",
         managers={node_id: node_addresses.advertise},
-        founded=True,
+        is_bootstrapped=True,
         store_joined=True,
         availability=availability,
     )
@@ -78,7 +78,7 @@ def make_init_state(
         roots=cluster.ca_certificate,
         data_keys=(generate_data_key(),),
         unlock_key=cluster.unlock_key,
-        founding=cluster,
+        initial_cluster=cluster,
     )
     return state, keyring
 

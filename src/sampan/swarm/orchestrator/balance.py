@@ -33,7 +33,7 @@ def choose_moves(service: Service, tables: Tables, nodes: Iterable[Node]) -> Ite
     tasks = [
         task
         for task in tables.list_service_tasks(service.id)
-        if is_serving(task) and not task.moves
+        if is_serving(task) and not task.is_relocating
     ]
     levels = {node.id: _list_levels(service, node) for node in tables.all(Node)}
     task_counts = Counter(

@@ -1,7 +1,7 @@
 """Automatically rebalances services with the rebalance label, one task at a time.
 
-A task marked `moves` is replaced start-first. The label's interval must pass between moves, and
-before a recovered node becomes a target. No state is kept besides task and node timestamps.
+A task marked `is_relocating` is replaced start-first. The label's interval must pass between moves,
+and before a recovered node becomes a target. No state is kept besides task and node timestamps.
 """
 
 from collections.abc import Iterable, Iterator
@@ -74,7 +74,7 @@ class Rebalancer(Reconciler[str]):
 
 def plan_move(task: Task) -> Update:
     """Return the change that marks a task to be replaced on another node."""
-    return Update(replace(task, moves=True))
+    return Update(replace(task, is_relocating=True))
 
 
 def list_target_nodes(tables: Tables) -> list[Node]:
@@ -95,7 +95,7 @@ def find_move_blocker(service: Service, tables: Tables) -> str:
         update_status = "paused" if service.update_state in PAUSED_STATES else "in progress"
         return f"its {operation} is {update_status}"
     active_tasks = [task for task in tables.list_service_tasks(service.id) if is_desired(task)]
-    if any(task.moves for task in active_tasks):
+    if any(task.is_relocating for task in active_tasks):
         return "some of its tasks are already being moved"
     running = sum(task.status.state == TaskState.RUNNING for task in active_tasks)
     if not running == len(active_tasks) == get_replicas(service.spec):

@@ -60,7 +60,9 @@ class ReplicatedServices(SlotOrchestrator[str]):
             return () if event.action == StoreAction.REMOVED else (item.id,)
         if not isinstance(item, Task) or not is_desired(item):
             return ()
-        is_newly_moving = item.moves and isinstance(event.old, Task) and not event.old.moves
+        is_newly_moving = (
+            item.is_relocating and isinstance(event.old, Task) and not event.old.is_relocating
+        )
         return (item.service_id,) if event.action == StoreAction.REMOVED or is_newly_moving else ()
 
     def plan(self, key: str) -> Iterable[ChangeGroup]:

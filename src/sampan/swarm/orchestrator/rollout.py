@@ -197,8 +197,8 @@ class RollingUpdate:
 
     def _is_move_only(self, slot: Slot) -> bool:
         """Return whether the slot's task has the current spec and only needs to move."""
-        unmarked = (replace(task, moves=False) for task in slot)
-        return any(task.moves for task in slot) and not any(map(self._is_dirty, unmarked))
+        unmarked = (replace(task, is_relocating=False) for task in slot)
+        return any(task.is_relocating for task in slot) and not any(map(self._is_dirty, unmarked))
 
     def _adopt(self, slot: Slot) -> bool:
         """Track a task that was created during this update but is not running yet.
@@ -276,7 +276,7 @@ class RollingUpdate:
         successor = make_successor(
             self.service, self._clock.now_ns(), first, self._list_slot(first)
         )
-        is_move = any(task.moves for task in slot)
+        is_move = any(task.is_relocating for task in slot)
         transfers_volumes = has_moving_volumes(successor.spec)  # old task runs until ready
         starts_first = transfers_volumes or is_move or self._policy.order == Order.START_FIRST
         if starts_first and not transfers_volumes:

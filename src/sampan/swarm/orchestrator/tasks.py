@@ -179,7 +179,7 @@ def is_dirty(service: Service, task: Task, tables: Tables) -> bool:
     A task of another spec version is outdated only if its task template or endpoint differs.
     Changed constraints that its node still meets do not count.
     """
-    if task.moves:
+    if task.is_relocating:
         return True
     if service.spec_version and task.spec_version == service.spec_version:
         return False

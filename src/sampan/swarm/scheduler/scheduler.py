@@ -238,4 +238,6 @@ def _make_key(task: Task) -> SchedulingKey:
 def _is_predecessor_moving(task: Task, tables: Tables) -> bool:
     """Return whether the task's predecessor was marked to move to another node."""
     slot = tables.list_slot_tasks(get_slot_key(task))
-    return any(sibling.moves and is_desired(sibling) for sibling in slot if sibling.id != task.id)
+    return any(
+        sibling.is_relocating and is_desired(sibling) for sibling in slot if sibling.id != task.id
+    )

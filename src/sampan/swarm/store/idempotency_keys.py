@@ -81,7 +81,7 @@ class IdempotencyKeys:
         # Without this allowance, a slow etcd would never finish a large secret or config.
         transfer_s = transaction.size_bytes / MIN_BYTES_PER_S
         deadline = asyncio.get_running_loop().time() + timeout_s + transfer_s
-        async with self._borrow_key() as key:
+        async with self._acquire_key() as key:
             txn_id = secrets.token_hex(12)
             attempt_s = FIRST_ATTEMPT_TIMEOUT_S
             while True:
@@ -111,7 +111,7 @@ class IdempotencyKeys:
         )
 
     @asynccontextmanager
-    async def _borrow_key(self) -> AsyncIterator[_IdempotencyKey]:
+    async def _acquire_key(self) -> AsyncIterator[_IdempotencyKey]:
         """Borrow a free key for one write; after a failure its revision counts as unknown."""
         key = await self._free.get()
         try:

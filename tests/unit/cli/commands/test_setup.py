@@ -12,7 +12,7 @@ from sampan.setup.findings import Finding, FindingStatus
 
 lacking = partial(Finding, status=FindingStatus.MISSING, found="-", why="containers")
 RUNTIME = lacking(name="crun", dependency=dependencies.RUNTIME)
-VETH = lacking(name="veth", remedy="a kernel with it")
+VETH = lacking(name="veth", fix="a kernel with it")
 GIT = lacking(name="git", status=FindingStatus.OPTIONAL, dependency=dependencies.GIT)
 FINE = Finding(name="kernel", status=FindingStatus.OK, found="6.1", why="all")
 

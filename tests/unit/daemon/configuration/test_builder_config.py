@@ -12,12 +12,12 @@ def loaded(configured):
 
 
 def test_defaults(loaded):
-    assert loaded({}) == BuilderConfig(max_parallelism=0, collects=True, kept_bytes=None)
+    assert loaded({}) == BuilderConfig(max_parallelism=0, gc_enabled=True, max_cache_bytes=None)
 
 
 def test_all_settings_are_parsed(loaded):
     config = loaded({"max-parallelism": 3, "gc": {"enabled": False, "defaultKeepStorage": "1GB"}})
-    assert config == BuilderConfig(max_parallelism=3, collects=False, kept_bytes=1 << 30)
+    assert config == BuilderConfig(max_parallelism=3, gc_enabled=False, max_cache_bytes=1 << 30)
 
 
 def test_entitlements(loaded):

@@ -18,6 +18,6 @@ def test_an_unavailable_driver_falls_back_and_reports_the_reason(
 ):
     crun = write_script(tmp_path / "crun", f"echo crun version 1.8.1; echo {features}")
     config = configured({}, f"--exec-opt=native.cgroupdriver={asked}")
-    driver = choose_driver(config, lambda: str(crun), find_obstacle=lambda _: obstacle)
+    driver = choose_driver(config, lambda: str(crun), find_blocker=lambda _: obstacle)
     assert (driver.name, bool(driver.warning)) == ("cgroupfs" if why else asked, bool(why))
     assert why in driver.warning

@@ -31,9 +31,9 @@ LABELS = {"com.docker.swarm.task.name": "db", "com.docker.swarm.task.id": "t1"}
 
 def test_an_image_cannot_impersonate_a_task():
     made = container("db", Labels=LABELS)
-    assert get_task_id(replace(made, asked_labels=tuple(LABELS))) == "t1"
-    assert get_task_id(replace(made, asked_labels=())) == ""
-    assert get_task_id(replace(made, name="other", asked_labels=tuple(LABELS))) == ""
+    assert get_task_id(replace(made, explicit_label_names=tuple(LABELS))) == "t1"
+    assert get_task_id(replace(made, explicit_label_names=())) == ""
+    assert get_task_id(replace(made, name="other", explicit_label_names=tuple(LABELS))) == ""
 
 
 async def test_a_task_waits_for_its_address_instead_of_failing():

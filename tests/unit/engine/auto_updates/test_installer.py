@@ -18,7 +18,7 @@ def test_a_sidecar_is_restarted_with_each_dependency_except_its_namespace_owner(
     sharer = SimpleNamespace(
         id="side",
         state=RunState(pid=7),
-        succession=None,
+        replacement=None,
         host=HostSettings(**{mode: f"container:{owner}"}),
         share=NetworkShare((owner,)),
     )

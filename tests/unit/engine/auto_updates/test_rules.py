@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.engine.auto_updates import rules
-from sampan.engine.auto_updates.rules import Sighting
+from sampan.engine.auto_updates.rules import SeenRelease
 from sampan.errors import InvalidArgument
 from sampan.oci.tags import list_allowed_tags
 
@@ -66,7 +66,7 @@ def sight(*digests):
     """The sightings of a tag that had these digests, one each hour."""
     seen = []
     for hour, digest in enumerate(digests):
-        seen = rules.add_newest(seen, Sighting("latest", digest, *[hour * HOUR] * 2), {"latest"})
+        seen = rules.add_newest(seen, SeenRelease("latest", digest, *[hour * HOUR] * 2), {"latest"})
     return seen
 
 
@@ -87,8 +87,8 @@ def test_frequent_releases_do_not_delay_updates_for_ever():
 def test_withdrawn_releases_are_forgotten():
     assert choose(sight("a", "bad", "a"), 99) == (None, "up to date")
     assert choose(sight("a", "b", "bad", "b"), 25) == ("b", "")
-    deleted = Sighting("1.1", "bad", 0, 0)
-    newest = Sighting("1.2", "b", 1, 1)
+    deleted = SeenRelease("1.1", "bad", 0, 0)
+    newest = SeenRelease("1.2", "b", 1, 1)
     assert rules.add_newest([deleted], newest, {"1.2"}) == [newest]
 
 
@@ -98,6 +98,6 @@ def test_an_image_that_the_user_chose_is_not_replaced_by_an_older_one():
 
 
 def test_a_cooldown_restarts_after_the_clock_was_ahead():
-    seen = [Sighting("latest", "b", 9000 * HOUR, 9000 * HOUR)]
-    seen = rules.add_newest(seen, Sighting("latest", "b", HOUR, HOUR), {"latest"})
+    seen = [SeenRelease("latest", "b", 9000 * HOUR, 9000 * HOUR)]
+    seen = rules.add_newest(seen, SeenRelease("latest", "b", HOUR, HOUR), {"latest"})
     assert choose(seen, 2) == ("b", "waits: the cooldown ends in 23h")

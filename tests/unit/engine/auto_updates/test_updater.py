@@ -79,7 +79,7 @@ def start_updater(shared, database, outside, tmp_path):
     """`start_updater()` is the life of one daemon's updater, with the labelled container `app`."""
     labels = {"org.sampan.update": "digest"}
     app = container("app", Image="example.test/app:1", Labels=labels, state=RunState(pid=7))
-    app = replace(app, request=CreateRequest(), asked_labels=tuple(labels))
+    app = replace(app, request=CreateRequest(), explicit_label_names=tuple(labels))
 
     @asynccontextmanager
     async def start():

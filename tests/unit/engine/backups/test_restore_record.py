@@ -35,7 +35,9 @@ def test_a_restore_replaces_only_the_earlier_restore_of_the_same_data():
 
 
 def test_an_interrupted_restore_of_an_earlier_release_is_closed_by_a_restore_but_not_by_a_start():
-    state = BackupState(running="restore", owed={"web": ""}, owed_from={"web": "ed7f25cd"})
+    state = BackupState(
+        running="restore", legacy_starts={"web": ""}, legacy_start_backups={"web": "ed7f25cd"}
+    )
     [record] = restore_record.convert_legacy_state(state)
     started = restore_record.update_starts(record, {"web": None})
     assert started.is_open

@@ -103,7 +103,7 @@ def test_volumes_stored_elsewhere_are_saved_or_reported(judge, tmp_path):
         {"Name": "off", "Labels": {"org.sampan.backup": "No"}},
         {"Name": "passing", "Labels": {"com.docker.volume.anonymous": ""}},
     ]
-    sources = judge(use("once", "passing", is_passing=True), volumes=volumes)
+    sources = judge(use("once", "passing", is_ephemeral=True), volumes=volumes)
     assert sources == {"far": "it is on :/export", "off": "excluded", "media": []}
     assert judge(volumes=volumes[1:2], exclude=["far"]) == {"far": "excluded"}
 

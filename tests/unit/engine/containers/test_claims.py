@@ -142,8 +142,8 @@ async def test_writers_are_not_paused_during_their_update(claims, place, add):
 async def test_a_watch_notes_other_writers_before_they_start(claims, registry, place, add):
     old = await add("srv/data", name="web", state=RunState())
     new = await add("srv/data", name="hidden")
-    succession = ReplacementState(ROLE_STOP_FIRST, old.id, "web", other_writers={})
-    await registry.update(new.id, partial(replace, succession=succession))
+    replacement = ReplacementState(ROLE_STOP_FIRST, old.id, "web", other_writers={})
+    await registry.update(new.id, partial(replace, replacement=replacement))
     for harmless in (old, await add("srv/data", name="reader", rw=False, state=RunState())):
         async with claims.admit_start(harmless):
             assert registry.get(new.id).replacement_state.other_writers == {}

@@ -30,7 +30,7 @@ def test_each_container_has_one_kind_and_one_service(name, labels, removes_itsel
 
 
 def test_image_labels_do_not_affect_the_kind():
-    made = replace(container(Labels={**ONE_OFF, **TASK}), asked_labels=())
+    made = replace(container(Labels={**ONE_OFF, **TASK}), explicit_label_names=())
     assert (made.kind, made.service) == (kinds.ORDINARY, "box")
 
 
@@ -39,7 +39,7 @@ async def test_a_hidden_update_container_has_its_service_key_and_is_listed_only_
 ):
     old = container("web")
     half = replace(
-        container("0123456789ab_web"), succession=ReplacementState(ROLE_START_FIRST, old.id, "web")
+        container("0123456789ab_web"), replacement=ReplacementState(ROLE_START_FIRST, old.id, "web")
     )
     await registry.add(old, half)
     assert (half.kind, half.service) == (kinds.HIDDEN_BY_UPDATE, "web")

@@ -46,7 +46,7 @@ def test_an_exit_deactivates_the_networks_and_counts_restarts():
     )
     assert (after.state.pid, after.state.exit_code, after.state.finished_ns) == (0, 3, 9)
     assert after.networks["bridge"].endpoint is None
-    assert after.networks["bridge"].asked == EndpointSettings(Aliases=["a"])
+    assert after.networks["bridge"].requested == EndpointSettings(Aliases=["a"])
     assert (after.ports, after.sandbox, after.restart_count) == ((), "", 1)
 
 
@@ -99,7 +99,7 @@ def test_an_exited_container_is_unhealthy_even_if_it_was_never_probed():
 
 def test_own_labels_are_those_given_at_creation():
     mixed = container(Labels={"image": "1", "own": "2"})
-    assert replace(mixed, asked_labels=("own",)).control_labels == {"own": "2"}
+    assert replace(mixed, explicit_label_names=("own",)).control_labels == {"own": "2"}
     assert mixed.control_labels == mixed.labels  # a record from before
 
 

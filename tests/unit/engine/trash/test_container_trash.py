@@ -8,7 +8,7 @@ from sampan.wire.containers import HostSettings
 from unit.engine.containers.samples import container
 
 ORDINARY = container()
-HALF = replace(ORDINARY, succession=ReplacementState(ROLE_START_FIRST, ORDINARY.id, "box"))
+HALF = replace(ORDINARY, replacement=ReplacementState(ROLE_START_FIRST, ORDINARY.id, "box"))
 PASSING = container(host=HostSettings(AutoRemove=True))
 
 

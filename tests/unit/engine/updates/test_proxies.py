@@ -39,5 +39,5 @@ def test_a_pooled_connection_is_busy_if_the_last_sender_is_unknown(
     connection = TcpConnection(
         80, ip_address(remote), 5000, 0, 0, b"", send_idle_s=9, is_order_unknown=True
     )
-    assert (domains.resolve_order(connection).send_idle_s == 0) is is_busy
+    assert (domains.mark_if_busy(connection).send_idle_s == 0) is is_busy
     assert domains.is_single_use(connection) is is_single_use

@@ -36,10 +36,10 @@ async def test_a_successor_waits_for_an_earlier_version_that_drains_on_its_data(
     mounts = (MountPoint("bind", "/d", source=str(tmp_path)),)
     old = container("web", state=RunState(pid=7))
     draining = container("first", state=RunState(pid=8), mounts=mounts)
-    draining = replace(draining, succession=ReplacementState(ROLE_RETIRED, old.id, "web"))
+    draining = replace(draining, replacement=ReplacementState(ROLE_RETIRED, old.id, "web"))
     new = replace(
         container("third", mounts=mounts),
-        succession=ReplacementState(ROLE_START_FIRST, old.id, "web"),
+        replacement=ReplacementState(ROLE_START_FIRST, old.id, "web"),
     )
     await registry.add(old, draining, new)
     shared["live"].tasks[draining.id] = object()
@@ -56,7 +56,7 @@ async def test_a_successor_waits_for_an_earlier_version_that_drains_on_its_data(
 @pytest.mark.parametrize(("starts_again", "error"), [(True, Conflict), (False, Unavailable)])
 async def test_a_restart_of_the_old_container_is_no_shutdown(shared, starts_again, error):
     old = container("web")
-    new = replace(container("new"), succession=ReplacementState(ROLE_START_FIRST, old.id, "web"))
+    new = replace(container("new"), replacement=ReplacementState(ROLE_START_FIRST, old.id, "web"))
     replacer = Replacer(**shared, **{part: AsyncMock() for part in PARTS})
     replacer.stopper.restarts = RestartManager()
     replacer.stopper.restarts.suspend(old.id, will_restart=starts_again)

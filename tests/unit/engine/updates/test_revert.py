@@ -36,11 +36,11 @@ def fail(shared, registry, data, file):
         mounts = (MountPoint("volume", "/d", name="db"),)
         old = container("web", mounts=mounts)
         writers = None if other_writers is None else dict(other_writers)
-        succession = ReplacementState(
+        replacement = ReplacementState(
             ROLE_STOP_FIRST, old.id, "web", snapshot=SNAPSHOT, other_writers=writers
         )
         new = container("new", state=RunState(started_ns=1), mounts=mounts)
-        new = replace(new, succession=succession)
+        new = replace(new, replacement=replacement)
         await registry.add(old, new)
         await data.snapshot_stop_first(new, nullcontext(), lambda _: None)
         file.write_text("migrated")
@@ -96,7 +96,7 @@ async def test_a_change_is_saved_while_a_dependencys_successor_waits_for_it(data
     mounts = (MountPoint("volume", "/d", name="db"),)
     old = container("db", mounts=mounts)
     waiting = replace(
-        container("new", mounts=mounts), succession=ReplacementState(ROLE_STOP_FIRST, old.id, "db")
+        container("new", mounts=mounts), replacement=ReplacementState(ROLE_STOP_FIRST, old.id, "db")
     )
     await registry.add(old, waiting)
     with data.claims.users.mark_updating(old):

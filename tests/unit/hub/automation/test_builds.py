@@ -20,7 +20,7 @@ from sampan.hub.automation.builds.runner import BuildRunner, _clear_scratch
 from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import add_commit, checkout, git, scratch
-from unit.hub.automation.world import SEALER
+from unit.hub.automation.world import CIPHER
 from unit.hub.running import shown_repository
 
 MAIN = SourceRef("branch", "main")
@@ -176,7 +176,7 @@ def poll(world, tmp_path):
     run.folder = scratch(tmp_path)
     run.poller = Poller(
         database=world.database,
-        sealer=SEALER,
+        cipher=CIPHER,
         checkout=checkout(tmp_path),
         scratch=run.folder,
         on_queued=lambda: run.queued.append(1),
@@ -186,7 +186,7 @@ def poll(world, tmp_path):
 
 
 def _link(world, url, repository_id=1):
-    world.write(sources.link, repository_id, GitRemote(url, "file"), holder="alice", sealer=SEALER)
+    world.write(sources.link, repository_id, GitRemote(url, "file"), holder="alice", cipher=CIPHER)
     world.write(sources.set_poll_interval, repository_id, 60)
 
 

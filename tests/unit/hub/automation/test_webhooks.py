@@ -20,7 +20,7 @@ from sampan.hub.automation.webhooks.fairness import (
 from sampan.hub.db import schema as registry
 from sampan.lib.units import NANOS
 from unit.hub.automation.local_git import sign
-from unit.hub.automation.world import SEALER
+from unit.hub.automation.world import CIPHER
 
 SPEC = Path(__file__).parent / "webhook-payload-example.json"
 
@@ -174,7 +174,7 @@ def test_names_are_unique_and_secrets_are_not_in_the_database(world):
         world.hook()
     [stored] = world.select(select(schema.webhooks))
     assert secret not in str(stored)
-    assert SEALER.unseal(stored.secret) == secret
+    assert CIPHER.decrypt(stored.secret) == secret
 
 
 def test_a_webhook_does_not_receive_pushes_from_before_its_creation(world):

@@ -20,7 +20,7 @@ from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import checkout, scratch
-from unit.hub.automation.world import SEALER
+from unit.hub.automation.world import CIPHER
 
 IMAGE = "sha256:" + "1" * 64
 STAGE = "2" * 12
@@ -94,9 +94,9 @@ def engine(world, tmp_path, repository):
     world.write(users.create, "bob", password_hash="x")
     world.let("bob", Role.ADMIN)
     remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    world.write(sources.link, 1, remote, holder="bob", sealer=SEALER)
+    world.write(sources.link, 1, remote, holder="bob", cipher=CIPHER)
     own = {"WORD": "ahoy", "BUILDKIT_CACHE_MOUNT_NS": "alice's"}
-    world.write(sources.set_arguments, 1, own, SEALER)
+    world.write(sources.set_arguments, 1, own, CIPHER)
     return FakeEngine(tmp_path / "sock")
 
 
@@ -120,7 +120,7 @@ def build(world, engine, *, caching=True, who="bob"):
                 timeout_s=3600,
                 database=world.database,
                 workers=workers,
-                sealer=SEALER,
+                cipher=CIPHER,
                 checkout=checkout(tmp_path),
                 engine=client,
                 logs=logs,

@@ -7,8 +7,8 @@ from sqlalchemy import insert, update
 
 from sampan.hub.accounts import teams, users
 from sampan.hub.automation import schema
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.automation.outgoing import PostOutcome
-from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
 from sampan.hub.automation.webhooks.fairness import RetrySchedule
@@ -19,7 +19,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.units import NANOS
 from unit.hub.running import Transactions, prepare_root, shown_repository
 
-SEALER = SecretSealer(Fernet.generate_key())
+CIPHER = SecretCipher(Fernet.generate_key())
 
 
 class Killed(BaseException):
@@ -46,7 +46,7 @@ class World(Transactions):
         self.database = open_database(self.config, Workers())
         self.dispatcher = WebhookDispatcher(
             database=self.database,
-            sealer=SEALER,
+            cipher=CIPHER,
             sender=self,
             base_url="https://hub.example",
             schedule=self.schedule,
@@ -77,7 +77,7 @@ class World(Transactions):
         self.write(teams.set_collaborator, self.repository_id, self.read(users.get, who), role)
 
     def hook(self, name="ci", url="https://ci.example/hook", created_ns=0):
-        named = {"name": name, "url": url, "creator": self.owner, "sealer": SEALER}
+        named = {"name": name, "url": url, "creator": self.owner, "cipher": CIPHER}
         made = self.write(hooks.create, self.repository_id, **named)
         self.execute(update(schema.webhooks).values(created_ns=created_ns))
         return made

@@ -130,13 +130,13 @@ def test_users_are_looked_up_in_a_directory_larger_than_the_search_size_limit(tm
             slapd.add(name)
         directory = _open(slapd, base=f"ou=people,{BASE}")
         subjects = [directory.authenticate(name, COMPANY).subject for name in names]
-        assert {person.name for person in directory.find_people(subjects)} == set(names)
+        assert {person.name for person in directory.find_users(subjects)} == set(names)
         slapd.remove("bill")
-        assert {person.name for person in directory.find_people(subjects)} == set(names) - {"bill"}
-        assert directory.find_people([subjects[1]]) == [], "others are there: only bill has left"
+        assert {person.name for person in directory.find_users(subjects)} == set(names) - {"bill"}
+        assert directory.find_users([subjects[1]]) == [], "others are there: only bill has left"
         nobody = _open(slapd, base=f"ou=groups,{BASE}")
         with pytest.raises(LdapUnavailable, match="returned no users"):
-            nobody.find_people(subjects)
+            nobody.find_users(subjects)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from sqlalchemy import select, update
 
 from sampan.hub.accounts import links, users
 from sampan.hub.accounts.login_tables import OIDC, outside_logins
-from sampan.hub.sso.suspension import suspend_unseen
+from sampan.hub.sso.suspension import suspend_unconfirmed
 from unit.hub.sso.provider import BACK, CLIENT, Company, query_of
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
@@ -231,7 +231,7 @@ def test_tokens_of_a_long_inactive_user_are_suspended_until_the_next_sign_in(hub
     token = visitor.make_token(life="90")
 
     def rest(days):
-        hub.write(suspend_unseen, OIDC, days)
+        hub.write(suspend_unconfirmed, OIDC, days)
         return hub.knock("dan", token).status
 
     assert rest(30) == 200

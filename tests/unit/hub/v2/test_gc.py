@@ -11,9 +11,9 @@ import pytest
 from sqlalchemy import delete, select, text, update
 
 from sampan.hub.db.schema import (
-    ARRIVING,
     DELETING,
     LIVE,
+    PENDING,
     blobs,
     manifests,
     repositories,
@@ -163,9 +163,9 @@ def test_a_killed_collection_is_finished_by_the_next(hub):
 def test_an_abandoned_blob_reservation_is_removed(hub):
     digest = hub.push_blob(b"claimed")
     hub.execute(delete(repository_blobs))
-    hub.execute(update(blobs).where(blobs.c.digest == digest).values(state=ARRIVING))
+    hub.execute(update(blobs).where(blobs.c.digest == digest).values(state=PENDING))
     hub.collect(0.5)
-    assert states(hub) == {digest: ARRIVING}
+    assert states(hub) == {digest: PENDING}
     hub.collect(1.5)
     assert states(hub) == {}
 

@@ -7,7 +7,7 @@ import pytest
 from cryptography.fernet import Fernet
 
 from sampan.hub.accounts.two_factor import STEP_S, make_totp
-from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.automation.encryption import SecretCipher
 from unit.hub.whole import PASSWORD, Tool, Visitor, basic
 
 
@@ -115,6 +115,6 @@ def test_secrets_are_encrypted_in_the_database(harbour, guarded):
 
 def test_recovery_codes_work_after_the_encryption_key_is_lost(harbour, guarded, monkeypatch):
     name, _, phone, recovery = guarded
-    monkeypatch.setattr(phone._codes, "_sealer", SecretSealer(Fernet.generate_key()))
+    monkeypatch.setattr(phone._codes, "_cipher", SecretCipher(Fernet.generate_key()))
     for code, status in ((phone.code(), 401), (recovery[2], 200)):
         assert _sign_in(harbour, name).press("/login/code", code=code).status == status

@@ -139,4 +139,4 @@ def test_a_record_remains_small_enough_for_the_store():
     secret = Secret(id="s", spec=SecretSpec(Name="s", Data="a"))
     for number in range(9):
         secret = replace_content(secret, str(number) * 400_000, number, ContentReaction())
-    assert [revision.number for revision in secret.earlier] == [9, 8]
+    assert [revision.number for revision in secret.previous_revisions] == [9, 8]

@@ -33,14 +33,14 @@ def test_saved_state_round_trips(files):
     assert files.load_keyring() == KEYRING
     assert files.tls.key.read_text() == "key"
     assert files.tls.key.stat().st_mode & 0o777 == 0o600
-    assert files.folder.stat().st_mode & 0o777 == 0o700
+    assert files.directory.stat().st_mode & 0o777 == 0o700
 
 
 def test_a_locked_keyring_needs_its_key_and_shows_nothing(files):
     key = tokens.generate_unlock_key()
     files.save_keyring(replace(KEYRING, key="PRIVATE", unlock_key=key))
     assert files.is_locked
-    assert b"PRIVATE" not in (files.folder / "keyring").read_bytes()
+    assert b"PRIVATE" not in (files.directory / "keyring").read_bytes()
     with pytest.raises(Unauthenticated, match="invalid key provided"):
         files.load_keyring(tokens.generate_unlock_key())
     assert files.load_keyring(key).key == "PRIVATE"
@@ -48,7 +48,7 @@ def test_a_locked_keyring_needs_its_key_and_shows_nothing(files):
 
 def test_corruption_is_reported(files):
     files.save_state(STATE)
-    (files.folder / "state.json").write_bytes(b"{")
+    (files.directory / "state.json").write_bytes(b"{")
     with pytest.raises(DataLoss, match="is damaged"):
         files.load_state()
 
@@ -58,6 +58,6 @@ def test_leaving_forgets_everything(files):
     files.save_keyring(KEYRING)
     files.etcd_dir.mkdir()
     files.delete_all()
-    assert not files.folder.exists()
+    assert not files.directory.exists()
     assert not files.runtime.exists()
     files.delete_all()

@@ -69,7 +69,9 @@ async def test_force_continues_with_the_newest_copy(swarm):
     await sleep(30)
     (task,) = web.wanted
     assert task.status.err.endswith("which is down, and no other node has a copy")
-    copies = {node: VolumeCopy(mark=str(age), taken_ns=age) for age, node in enumerate(others, 1)}
+    copies = {
+        node: VolumeCopy(copy_id=str(age), taken_ns=age) for age, node in enumerate(others, 1)
+    }
     volume = Volume(id="v", name="data-1", node_id=first.node_id, copies=copies)
     await swarm.store.apply(Create(volume))
     await until(lambda: web.loads == {others[-1]: 1})

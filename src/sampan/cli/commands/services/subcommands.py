@@ -91,8 +91,8 @@ def run_service_update(context: Context, flags: Flags, args: list[str]) -> None:
     other update flags, or, while waiting, if the update is paused or rolled back.
     """
     if flags.get_bool("rollback"):
-        given_flags = {flag.name for flag in UPDATE_FLAGS if flags.is_set(flag.name)}
-        if given_flags - {"rollback", "detach", "quiet"}:
+        explicit_flags = {flag.name for flag in UPDATE_FLAGS if flags.is_set(flag.name)}
+        if explicit_flags - {"rollback", "detach", "quiet"}:
             raise Exit(1, "other flags may not be combined with --rollback")
         run_service_rollback(context, flags, args)
         return

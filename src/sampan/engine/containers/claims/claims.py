@@ -50,9 +50,9 @@ class ClaimMode(Enum):
     READ = auto()
     COPY = auto()
     # The writers are frozen.
-    STILL = auto()
+    FROZEN = auto()
     # Exclusive access: the users are stopped.
-    ALONE = auto()
+    EXCLUSIVE = auto()
 
 
 class DataClaim(Struct, eq=False):
@@ -70,7 +70,7 @@ class DataClaim(Struct, eq=False):
     def conflicts_with(self, other: "DataClaim") -> bool:
         """Return whether the claims overlap, and one is ALONE or both are COPY."""
         modes = {self.mode, other.mode}
-        if ClaimMode.ALONE not in modes and modes != {ClaimMode.COPY}:
+        if ClaimMode.EXCLUSIVE not in modes and modes != {ClaimMode.COPY}:
             return False
         return any(
             source.overlaps(other_source)
@@ -96,7 +96,7 @@ class DataInUse(Conflict):
         )
 
 
-class DataHeldOpen(Conflict):
+class DataOpenForWriting(Conflict):
     def __init__(self, source: DataLocation, holder: str) -> None:
         super().__init__(f"{holder} writes to a file in {source.name}", hint="stop it first")
 
@@ -178,7 +178,7 @@ class DataClaims(BaseComponent, kw_only=True):
         and Unsupported if the engine cannot pause containers.
         """
         claim = DataClaim(
-            ClaimMode.STILL, "copied", sources, containers, ignored_updates=ignored_updates
+            ClaimMode.FROZEN, "copied", sources, containers, ignored_updates=ignored_updates
         )
         self._freeze_waiters.append(claim.holder)
         self.starts.wake_waiters()
@@ -221,7 +221,7 @@ class DataClaims(BaseComponent, kw_only=True):
         container uses the data, and DataClaimed if a conflicting claim outlasts `timeout_s`.
         """
         claim = DataClaim(
-            ClaimMode.ALONE, purpose, sources, excluded_ids, includes_readers=swaps_directories
+            ClaimMode.EXCLUSIVE, purpose, sources, excluded_ids, includes_readers=swaps_directories
         )
         await self._wait_until_grantable(claim, timeout_s)
         with self._register_claim(claim):
@@ -251,10 +251,10 @@ class DataClaims(BaseComponent, kw_only=True):
                 raise DataInUse(source, users)
 
     async def check_no_host_writers(self, sources: Iterable[DataLocation]) -> None:
-        """Raise DataHeldOpen if a host process has one of the data's files open for writing."""
+        """Raise DataOpenForWriting if a host process is writing to a file of the data."""
         for source in sources:
             if holder := await self.users.find_host_writer(source):
-                raise DataHeldOpen(source, holder)
+                raise DataOpenForWriting(source, holder)
 
     async def _wait_until_grantable(self, claim: DataClaim, timeout_s: float) -> None:
         """Wait until the claim can be granted; raise Conflict after `timeout_s`.
@@ -282,14 +282,14 @@ class DataClaims(BaseComponent, kw_only=True):
         for other in filter(claim.conflicts_with, self._claims):
             # A copy that waits for an update to finish must not block that update's revert. The
             # copy scans all files again, so it treats the revert like any other write.
-            is_in_place = claim.mode is ClaimMode.ALONE and not claim.includes_readers
+            is_in_place = claim.mode is ClaimMode.EXCLUSIVE and not claim.includes_readers
             if is_in_place and other.holder in self._freeze_waiters:
                 continue
             overlapping = (
                 source for source in claim.sources if any(map(source.overlaps, other.sources))
             )
             return DataClaimed(next(overlapping), other.purpose)
-        if claim.mode is ClaimMode.STILL:
+        if claim.mode is ClaimMode.FROZEN:
             busy = self.users.list_updating(include_draining=True).difference(claim.ignored_updates)
             busy.update(self._pending_stops.values())
             for container in self.registry.list_all():
@@ -321,7 +321,8 @@ class DataClaims(BaseComponent, kw_only=True):
     def is_blocked(self, container: Container) -> bool:
         """Return whether a freezing or exclusive claim covers the container now."""
         return any(
-            claim.mode in {ClaimMode.STILL, ClaimMode.ALONE} and self._is_covered(claim, container)
+            claim.mode in {ClaimMode.FROZEN, ClaimMode.EXCLUSIVE}
+            and self._is_covered(claim, container)
             for claim in self._claims
         )
 
@@ -444,10 +445,10 @@ def make_claims(
 
 def _add_writers(writers: dict[str, str], successor: Container) -> Container:
     """Return the successor with `writers` added, if it tracks writers; existing entries win."""
-    replacement = successor.succession
+    replacement = successor.replacement
     if replacement is None or replacement.other_writers is None:
         return successor
     return replace(
         successor,
-        succession=replace(replacement, other_writers=writers | replacement.other_writers),
+        replacement=replace(replacement, other_writers=writers | replacement.other_writers),
     )

@@ -228,8 +228,8 @@ class Creator(ContainerOperation, kw_only=True):
             networks=networks,
             links=self._resolve_links(host),
             log_path=self._choose_log_path(identifier, host),
-            asked_labels=tuple(explicit.Labels or ()),
-            own_config=replace(explicit, Labels=None),
+            explicit_label_names=tuple(explicit.Labels or ()),
+            explicit_config=replace(explicit, Labels=None),
             request=request if UPDATE in read_labels(explicit.Labels) else None,
         )
         return container, plans
@@ -263,8 +263,8 @@ class Creator(ContainerOperation, kw_only=True):
             point, warning = self.host_binds.resolve(plan.point)
             if plan.must_exist and not Path(point.source).exists():
                 raise NoBindSource(point.source)
-            is_recursive = point.read_only_below and recursive_read_only
-            binds.append(replace(plan, point=replace(point, read_only_below=is_recursive)))
+            is_recursive = point.recursive_read_only and recursive_read_only
+            binds.append(replace(plan, point=replace(point, recursive_read_only=is_recursive)))
             warnings += [warning] if warning else []
         return binds, warnings
 

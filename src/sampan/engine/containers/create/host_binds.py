@@ -56,7 +56,7 @@ class HostBinds(Struct, frozen=True, kw_only=True):
             )
             requested = point.source if point.source in DOCKER_SOCKETS else ""  # for audits
             point = replace(
-                point, source=str(equivalent), asked_source=requested, create_source=False
+                point, source=str(equivalent), requested_source=requested, create_source=False
             )
         return replace(point, propagation=self._choose_propagation(point)), warning
 

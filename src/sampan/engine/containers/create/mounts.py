@@ -94,7 +94,7 @@ def plan_mounts(
         destination = _parse_destination("volume", "/" + path.partition(":")[0])
         if destination not in plans and destination not in tmpfs:
             point = MountPoint(
-                "volume", destination, driver=host.VolumeDriver, copy_up=True, own=True
+                "volume", destination, driver=host.VolumeDriver, copy_up=True, is_anonymous=True
             )
             plans[destination] = MountPlan(point)
     return list(plans.values())
@@ -177,7 +177,7 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
         mode=mode or "z",
         rw="ro" not in options,
         copy_up="nocopy" not in options,
-        own=not source,
+        is_anonymous=not source,
     )
 
 
@@ -255,7 +255,7 @@ def _plan_bind(mount: Mount) -> MountPlan:
         propagation=options.Propagation,
         create_source=options.CreateMountpoint,
         recursive=not options.NonRecursive,
-        read_only_below=not options.ReadOnlyNonRecursive,
+        recursive_read_only=not options.ReadOnlyNonRecursive,
     )
     return MountPlan(point, must_exist=not options.CreateMountpoint)
 
@@ -303,7 +303,7 @@ def _plan_volume(mount: Mount) -> MountPlan:
         rw=not mount.ReadOnly,
         subpath=options.Subpath,
         copy_up=not options.NoCopy,
-        own=not mount.Source,
+        is_anonymous=not mount.Source,
     )
     return MountPlan(point, options=driver.Options or {}, labels=options.Labels or {})
 

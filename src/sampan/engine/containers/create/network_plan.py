@@ -149,7 +149,7 @@ def _apply_mac(
     """
     macs = {
         config.MacAddress,
-        *(membership.asked.MacAddress for membership in memberships.values()),
+        *(membership.requested.MacAddress for membership in memberships.values()),
     } - {""}
     if macs and {HOST, NONE} & set(memberships):
         raise InvalidArgument("conflicting options: mac-address and the network mode")
@@ -161,10 +161,10 @@ def _apply_mac(
             "HostConfig.NetworkMode must match the identity of a network in "
             "NetworkSettings.Networks"
         )
-    if _normalise_mac(first.asked.MacAddress) not in {"", _normalise_mac(config.MacAddress)}:
+    if _normalise_mac(first.requested.MacAddress) not in {"", _normalise_mac(config.MacAddress)}:
         raise InvalidArgument(
             "the container-wide MAC address must match the endpoint-specific MAC address for the "
             "main network, or be left empty"
         )
-    settings = msgspec.structs.replace(first.asked, MacAddress=config.MacAddress)
-    return {**memberships, name: replace(first, asked=settings)}
+    settings = msgspec.structs.replace(first.requested, MacAddress=config.MacAddress)
+    return {**memberships, name: replace(first, requested=settings)}

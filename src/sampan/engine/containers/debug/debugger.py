@@ -229,12 +229,13 @@ def _plan_read_only_mounts(target: Container) -> tuple[list[MountPlan], list[str
         read_only = replace(
             mount,
             rw=mount.rw and mount.type == "tmpfs",
-            read_only_below=True,
+            recursive_read_only=True,
             mode="",
             propagation="",
             copy_up=False,
             create_source=False,
-            own=False,  # removing the copy must never remove the target's anonymous volumes
+            # Removing the copy must never remove the target's anonymous volumes.
+            is_anonymous=False,
         )
         plans.append(MountPlan(read_only))
     return plans, omissions

@@ -68,7 +68,7 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
         await self.registry.update_in_memory(container.id, transitions.mark_removing)
         try:
             # Disown first: daemon startup sweeps anonymous volumes whose owner has no record.
-            await self.volumes.disown(self._list_retained_volumes(container, volumes=volumes))
+            await self.volumes.clear_owner(self._list_retained_volumes(container, volumes=volumes))
             await self.registry.remove(container.id)
         except Exception as error:
             await self.registry.update_in_memory(container.id, transitions.mark_dead)
@@ -86,7 +86,7 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
 
     def _list_retained_volumes(self, container: Container, *, volumes: bool) -> list[str]:
         """Return the anonymous volumes to retain: all, or with `volumes` only shared ones."""
-        anonymous = [point.name for point in container.mounts if point.own and point.name]
+        anonymous = [point.name for point in container.mounts if point.is_anonymous and point.name]
         users = self.registry.map_volume_users() if anonymous else {}
         return [name for name in anonymous if not volumes or users.get(name) != [container.id]]
 
@@ -113,10 +113,10 @@ class ContainerDeleter(ContainerOperation, kw_only=True):
     async def _remove_volumes(self, container: Container) -> None:
         """Remove the container's anonymous volumes; disown those in use, and skip missing ones."""
         for point in container.mounts:
-            if point.own and point.name:
+            if point.is_anonymous and point.name:
                 try:
                     await self.volumes.remove(point.name)
                 except NotFound:
                     continue
                 except VolumeInUse:
-                    await self.volumes.disown([point.name])
+                    await self.volumes.clear_owner([point.name])

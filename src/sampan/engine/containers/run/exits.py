@@ -123,7 +123,7 @@ class ExitHandler(ContainerOperation, kw_only=True):
         the end if it has such volumes, otherwise first.
         """
         with span("end.clean"), ExitStack() as stack:
-            if auto_remove and any(point.own for point in updated.mounts):
+            if auto_remove and any(point.is_anonymous for point in updated.mounts):
                 # `run --rm` waits for its volumes.
                 stack.callback(self.deleter.notify_removed, updated)
             elif auto_remove:
@@ -169,7 +169,7 @@ class ExitHandler(ContainerOperation, kw_only=True):
 
         `die` has `exitCode`, `execDuration` and, if a restart follows, `restarting`.
         """
-        if status.oom_killed and not status.oom_told:
+        if status.oom_killed and not status.oom_reported:
             self.publish(updated, "oom")
         seconds = record.get_run_duration_s(previous, now_ns=status.exited_ns)
         attributes = {"exitCode": str(status.code), "execDuration": str(seconds)}

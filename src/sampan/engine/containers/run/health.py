@@ -178,7 +178,7 @@ class HealthChecks(ContainerOperation, kw_only=True):
         label, the reaction is `none`.
         """
         reaction = container.control_labels.get(HEALTH_ON_FAILURE, "none")
-        if reaction == "none" or container.succession or container.id in self._reacting:
+        if reaction == "none" or container.replacement or container.id in self._reacting:
             return
         self._reacting.add(container.id)
         log.info(fields("container.unhealthy", id=container.id, reaction=reaction))

@@ -183,8 +183,10 @@ class Networking(ContainerOperation, kw_only=True):
         counterpart in an update has them. On an engine without a default bridge, the bridge
         membership gets no endpoint. Raises NoSuchNetwork.
         """
-        request = make_endpoint_request(name, attachment.asked, container.config, container.host)
-        if container.own_config is None:  # created by the first release
+        request = make_endpoint_request(
+            name, attachment.requested, container.config, container.host
+        )
+        if container.explicit_config is None:  # created by the first release
             request = replace(request, may_share_mac=True)
         endpoint_name = container.display_name  # a successor gets its predecessor's address by name
         if _should_withhold_traffic(container):
@@ -287,7 +289,7 @@ def _should_withhold_traffic(container: Container) -> bool:
 
     That is the case for a start-first successor and for a retired container.
     """
-    return container.succession is not None and container.succession.role in {
+    return container.replacement is not None and container.replacement.role in {
         ROLE_START_FIRST,
         ROLE_RETIRED,
     }

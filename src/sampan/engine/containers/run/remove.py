@@ -51,7 +51,7 @@ class RemovalInProgress(Conflict):
 class Remover(ContainerOperation, kw_only=True):
     stopper: Stopper
     deleter: ContainerDeleter
-    sparing_rules: list[Callable[[Container], bool]] = field(default_factory=list)
+    prune_exclusions: list[Callable[[Container], bool]] = field(default_factory=list)
     _prune_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def remove(
@@ -133,7 +133,7 @@ class Remover(ContainerOperation, kw_only=True):
             for container in self.registry.list()
             if container.id not in updating
             and _is_prunable(container, filters, before_ns)
-            and not any(is_excluded(container) for is_excluded in self.sparing_rules)
+            and not any(is_excluded(container) for is_excluded in self.prune_exclusions)
         ]
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:

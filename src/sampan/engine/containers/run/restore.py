@@ -73,7 +73,7 @@ class Restorer(ContainerOperation, kw_only=True):
                 if container.state.pid:  # it may still be running, so retain its resources
                     running.add(container.id)
                 continue
-            if decision is not None and decision.restart and container.succession is None:
+            if decision is not None and decision.restart and container.replacement is None:
                 starts.append((container, decision))
         await self.resources.networking.finish_restore()
         await self.workers.run(self._remove_orphans, running, trashed)

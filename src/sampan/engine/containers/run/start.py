@@ -138,7 +138,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
             container = self.registry.find(identifier)
             if container is None or not container.state.restarting or container.state.pid:
                 return None
-            if container.succession or self.claims.is_superseded(container):
+            if container.replacement or self.claims.is_superseded(container):
                 return None  # its update decides what runs next
             try:
                 await self._launch(container, by_user=False)

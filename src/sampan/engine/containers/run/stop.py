@@ -232,7 +232,7 @@ class Stopper(ContainerOperation, kw_only=True):
 
     def is_being_replaced(self, container: Container) -> bool:
         """Return whether an update, its revert or a reconnection is going to stop the container."""
-        if container.succession or is_reconnecting(container):
+        if container.replacement or is_reconnecting(container):
             return True
         roles = {
             hidden.replacement_state.role

@@ -117,8 +117,8 @@ def _to_spec_mount(point: MountPoint) -> SpecMount:
     """Convert a container's mount point to a mount of the OCI runtime spec.
 
     All but tmpfs become binds, by default recursive and rprivate. A read-only bind of a directory
-    gets "rro" if `read_only_below` is set and the kernel supports it. Raises InvalidArgument if the
-    host mount does not support the requested propagation.
+    gets "rro" if `recursive_read_only` is set and the kernel supports it. Raises InvalidArgument if
+    the host mount does not support the requested propagation.
     """
     access = "rw" if point.rw else "ro"
     if point.type == "tmpfs":
@@ -133,7 +133,7 @@ def _to_spec_mount(point: MountPoint) -> SpecMount:
         )
     # A volume or a file has no submounts. crun makes a volume recursively read-only only after
     # creating its own mounts in it, and cannot do so for a file.
-    is_recursive_ro = point.type == "bind" and point.read_only_below and Path(source).is_dir()
+    is_recursive_ro = point.type == "bind" and point.recursive_read_only and Path(source).is_dir()
     if access == "ro" and is_recursive_ro and has_recursive_attributes():
         access = "rro"
     return SpecMount("bind", source, point.destination, ("rbind", propagation, access))

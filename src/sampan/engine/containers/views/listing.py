@@ -48,7 +48,7 @@ _FILTER_VALUES: dict[str, Callable[[Container], Iterable[object]]] = {
     "volume": lambda container: [
         text
         for point in container.mounts
-        for text in (point.name, point.destination, point.source, point.asked_source)
+        for text in (point.name, point.destination, point.source, point.requested_source)
     ],
 }
 FILTERS = (

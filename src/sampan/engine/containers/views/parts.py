@@ -70,7 +70,7 @@ def make_mount_view(point: MountPoint) -> MountView:
     return MountView(
         Type=point.type,
         Name=point.name,
-        Source=point.asked_source or point.source,
+        Source=point.requested_source or point.source,
         Destination=point.destination,
         Driver=point.driver,
         Mode=point.mode,
@@ -85,7 +85,7 @@ def make_mount_views(points: Iterable[MountPoint]) -> list[MountView]:
 
 def make_endpoint_view(attachment: NetworkMembership) -> EndpointSettings:
     """Return a network's requested settings, with the endpoint's addresses while it runs."""
-    requested = attachment.asked
+    requested = attachment.requested
     endpoint = attachment.endpoint
     changes: dict[str, object] = {"NetworkID": attachment.network_id}
     if endpoint is not None:

@@ -48,8 +48,8 @@ from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.builds.stages import StageImages
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.automation.rights import require_holder
-from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import background_tasks
@@ -115,7 +115,7 @@ class AutomatedBuildExecutor(BaseComponent, kw_only=True):
     timeout_s: int
     database: HubDatabase
     workers: Workers
-    sealer: SecretSealer
+    cipher: SecretCipher
     checkout: Checkout
     engine: BuildEngineClient
     logs: BuildLogs
@@ -206,7 +206,7 @@ class AutomatedBuildExecutor(BaseComponent, kw_only=True):
         pointers to the build log. Raises TimeoutError after FETCH_TIMEOUT_S.
         """
         remote = parse_remote(source.url, self.checkout.directories)
-        key = self.sealer.unseal(source.deploy_key) if source.deploy_key else ""
+        key = self.cipher.decrypt(source.deploy_key) if source.deploy_key else ""
         out.write_line(f"Fetching {source.url}")
         try:
             async with asyncio.timeout(FETCH_TIMEOUT_S):
@@ -242,7 +242,7 @@ class AutomatedBuildExecutor(BaseComponent, kw_only=True):
             cache_from=await self.engine.tags(cache) if cache else (),
             cache_namespace=self._derive_cache_namespace(authorized),
             dockerfile=build.dockerfile,
-            build_args=sources.read_arguments(authorized.source, self.sealer),
+            build_args=sources.read_arguments(authorized.source, self.cipher),
             registries={
                 name: {"identitytoken": token, "serveraddress": name}
                 for name in self.registry_names

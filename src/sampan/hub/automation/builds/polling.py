@@ -23,8 +23,8 @@ from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.rules import SourceRef, list_matches, parse_ref
 from sampan.hub.automation.builds.sources import GitBuildSource
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.automation.rights import explain_lost_access
-from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.structs import BaseComponent
@@ -55,7 +55,7 @@ def enqueue_matching(
 
 class Poller(BaseComponent):
     database: HubDatabase
-    sealer: SecretSealer
+    cipher: SecretCipher
     checkout: Checkout
     scratch: Path
     on_queued: Callable[[], None]
@@ -126,7 +126,7 @@ class Poller(BaseComponent):
     async def _fetch_refs(self, source: GitBuildSource) -> dict[str, str]:
         """List the source's refs under the concurrency limits. May raise TimeoutError."""
         remote = parse_remote(source.url, self.checkout.directories)
-        key = self.sealer.unseal(source.deploy_key) if source.deploy_key else ""
+        key = self.cipher.decrypt(source.deploy_key) if source.deploy_key else ""
         host_semaphore = self._host_semaphores.setdefault(
             remote.host, asyncio.Semaphore(MAX_PER_HOST)
         )

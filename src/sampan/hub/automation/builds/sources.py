@@ -26,9 +26,9 @@ from sampan.hub.automation.builds.rules import (
     BuildRule,
     check_rule,
 )
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_rules, build_source_refs, build_sources
-from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.rows import find_record, list_records
 from sampan.lib.concurrency.clock import CLOCK_CHECK_NS
 
@@ -66,7 +66,7 @@ def link(
     remote: GitRemote,
     *,
     holder: str,
-    sealer: SecretSealer,
+    cipher: SecretCipher,
 ) -> GitBuildSource:
     """Link a source or change its URL, keeping existing rules, arguments and trigger.
 
@@ -80,8 +80,8 @@ def link(
             insert(build_sources).values(
                 repository_id=repository_id,
                 trigger_id=str(uuid.uuid4()),
-                trigger_secret=sealer.seal(secrets.token_urlsafe(32)),
-                arguments=sealer.seal("{}"),
+                trigger_secret=cipher.encrypt(secrets.token_urlsafe(32)),
+                arguments=cipher.encrypt("{}"),
                 created_ns=time.time_ns(),
                 url=remote.url,
                 linked_by=holder,
@@ -101,7 +101,7 @@ def link(
         _update(
             connection,
             repository_id,
-            deploy_key=sealer.seal(private),
+            deploy_key=cipher.encrypt(private),
             deploy_key_public=public,
         )
     return get(connection, repository_id)
@@ -181,9 +181,9 @@ def set_poll_interval(connection: Connection, repository_id: int, poll_s: int) -
     _update(connection, repository_id, poll_s=poll_s, polled_ns=0, poll_error="")
 
 
-def rotate_trigger_secret(connection: Connection, repository_id: int, sealer: SecretSealer) -> None:
+def rotate_trigger_secret(connection: Connection, repository_id: int, cipher: SecretCipher) -> None:
     """Replace the secret with which git servers trigger the repository's builds."""
-    _update(connection, repository_id, trigger_secret=sealer.seal(secrets.token_urlsafe(32)))
+    _update(connection, repository_id, trigger_secret=cipher.encrypt(secrets.token_urlsafe(32)))
 
 
 def parse_arguments(text: str) -> dict[str, str]:
@@ -204,15 +204,15 @@ def parse_arguments(text: str) -> dict[str, str]:
 
 
 def set_arguments(
-    connection: Connection, repository_id: int, arguments: Mapping[str, str], sealer: SecretSealer
+    connection: Connection, repository_id: int, arguments: Mapping[str, str], cipher: SecretCipher
 ) -> None:
     """Store the build arguments of the repository's git source, encrypted."""
-    _update(connection, repository_id, arguments=sealer.seal(json.dumps(dict(arguments))))
+    _update(connection, repository_id, arguments=cipher.encrypt(json.dumps(dict(arguments))))
 
 
-def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, str]:
+def read_arguments(source: GitBuildSource, cipher: SecretCipher) -> dict[str, str]:
     """Decrypt and return the source's build arguments."""
-    arguments: dict[str, str] = json.loads(sealer.unseal(source.arguments))
+    arguments: dict[str, str] = json.loads(cipher.decrypt(source.arguments))
     return arguments
 
 

@@ -18,8 +18,8 @@ from contextlib import suppress
 from msgspec import field
 from sqlalchemy import Connection
 
+from sampan.hub.automation.encryption import DecryptionFailed, SecretCipher
 from sampan.hub.automation.outgoing import PostOutcome, WebhookSender
-from sampan.hub.automation.sealing import SecretSealer, UnsealFailed
 from sampan.hub.automation.webhooks import deliveries
 from sampan.hub.automation.webhooks.deliveries import ClaimedDelivery
 from sampan.hub.automation.webhooks.fairness import (
@@ -44,7 +44,7 @@ class WebhookDispatcher(BaseComponent, kw_only=True):
     """Sends due deliveries. `clock_ns` is Unix time, `random_fraction` is from 0 to 1."""
 
     database: HubDatabase
-    sealer: SecretSealer
+    cipher: SecretCipher
     sender: WebhookSender
     base_url: str
     schedule: RetrySchedule = field(default_factory=RetrySchedule)
@@ -158,8 +158,8 @@ class WebhookDispatcher(BaseComponent, kw_only=True):
         """Sign and POST the payload; if the secret cannot be decrypted, return a failed outcome."""
         body = claimed.payload.encode()
         try:
-            secret = self.sealer.unseal(claimed.secret)
-        except UnsealFailed as error:
+            secret = self.cipher.decrypt(claimed.secret)
+        except DecryptionFailed as error:
             return PostOutcome(error=error.message)
         headers = make_headers(claimed.id, claimed.event, secret, body)
         return await self.sender.post(claimed.url, body, headers)

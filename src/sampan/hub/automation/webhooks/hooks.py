@@ -12,10 +12,10 @@ from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
 from sampan.hub.audit.entries import audit_repository, get_repository_path
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.automation.outgoing import check_url
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import webhooks
-from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.rows import get_record, list_records
 from sampan.lib.log import fields
 
@@ -49,7 +49,7 @@ def create(
     name: str,
     url: str,
     creator: str,
-    sealer: SecretSealer,
+    cipher: SecretCipher,
     secret: str = "",
 ) -> tuple[Webhook, str]:
     """Create a webhook and return it with its secret, which is generated if none is given.
@@ -73,7 +73,7 @@ def create(
             repository_id=repository_id,
             name=name,
             url=url,
-            secret=sealer.seal(secret),
+            secret=cipher.encrypt(secret),
             creator=creator,
             created_ns=time.time_ns(),
         )
@@ -160,10 +160,12 @@ def set_enabled(
     connection.execute(update(webhooks).filter_by(id=webhook.id).values(is_active=enabled, **extra))
 
 
-def rotate_secret(connection: Connection, webhook: Webhook, sealer: SecretSealer) -> str:
+def rotate_secret(connection: Connection, webhook: Webhook, cipher: SecretCipher) -> str:
     """Replace the secret and return it; waiting deliveries are signed with the new one."""
     secret = make_secret()
-    connection.execute(update(webhooks).filter_by(id=webhook.id).values(secret=sealer.seal(secret)))
+    connection.execute(
+        update(webhooks).filter_by(id=webhook.id).values(secret=cipher.encrypt(secret))
+    )
     return secret
 
 

@@ -56,11 +56,11 @@ async def collect(request: WebRequest) -> ViewResult:
 
 
 def show_users_page(
-    request: WebRequest, connection: Connection, made: Sequence[tuple[str, str]] = ()
+    request: WebRequest, connection: Connection, created: Sequence[tuple[str, str]] = ()
 ) -> ViewResult:
     """Render a page of the accounts that match `?filter=`, and the open invitations to the hub.
 
-    `made` are the addresses and links of new invitations.
+    `created` are the addresses and links of new invitations.
     """
     request.require_administrator()
     paging = request.parse_paging(PAGE_SIZE)
@@ -73,7 +73,7 @@ def show_users_page(
         words=search,
         part=paging.with_count(count),
         invited=invitations.list_invitations(connection, None),
-        made=made,
+        made=created,
     )
 
 

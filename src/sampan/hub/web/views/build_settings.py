@@ -56,12 +56,12 @@ def show(request: WebRequest, connection: Connection) -> ViewResult:
     A rejected form keeps its rules or arguments.
     """
     visible = request.require_right(connection)
-    sealer = request.services.automation.sealer
+    cipher = request.services.automation.cipher
     source = sources.get(connection, visible.repository.id)
     rules = read_rules(request.form)
     if "source-0" not in request.form:
         rules = sources.list_rules(connection, visible.repository.id)
-    arguments = sources.read_arguments(source, sealer)
+    arguments = sources.read_arguments(source, cipher)
     return make_repository_renderer(request, connection, visible, "/builds")(
         "build_settings.html",
         source=source,
@@ -72,7 +72,7 @@ def show(request: WebRequest, connection: Connection) -> ViewResult:
         kinds=(BRANCH, TAG),
         polls=POLL_LABELS,
         trigger_url=f"{request.base_url}/hooks/{source.trigger_id}",
-        trigger_secret=sealer.unseal(source.trigger_secret),
+        trigger_secret=cipher.decrypt(source.trigger_secret),
     )
 
 
@@ -98,9 +98,9 @@ def set_rules(request: WebRequest, connection: Connection) -> ViewResult:
 def set_arguments(request: WebRequest, connection: Connection) -> ViewResult:
     """Replace the build arguments with the form's NAME=value lines, stored encrypted."""
     repository = _get_linked_repository(request, connection)
-    sealer = request.services.automation.sealer
+    cipher = request.services.automation.cipher
     arguments = sources.parse_arguments(request.form["arguments"])
-    sources.set_arguments(connection, repository.id, arguments, sealer)
+    sources.set_arguments(connection, repository.id, arguments, cipher)
     return request.redirect_to_repository(repository, _SETTINGS_PATH)
 
 
@@ -114,7 +114,7 @@ def set_poll_interval(request: WebRequest, connection: Connection) -> ViewResult
 
 def rotate_trigger_secret(request: WebRequest, connection: Connection) -> ViewResult:
     repository = _get_linked_repository(request, connection)
-    sources.rotate_trigger_secret(connection, repository.id, request.services.automation.sealer)
+    sources.rotate_trigger_secret(connection, repository.id, request.services.automation.cipher)
     return request.redirect_to_repository(repository, _SETTINGS_PATH)
 
 

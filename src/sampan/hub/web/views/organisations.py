@@ -45,9 +45,9 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
 
 
 def show_members_page(
-    request: WebRequest, connection: Connection, made: Sequence[tuple[str, str]] = ()
+    request: WebRequest, connection: Connection, created: Sequence[tuple[str, str]] = ()
 ) -> ViewResult:
-    """Render the members and teams; `made` are the addresses and links of new invitations.
+    """Render the members and teams; `created` are the addresses and links of new invitations.
 
     Owners also see open invitations. If two-factor authentication is required, members without it
     are marked.
@@ -62,7 +62,7 @@ def show_members_page(
         invited=invitations.list_invitations(connection, organisation) if is_owner else [],
         teams=teams.list_teams(connection, organisation.id),
         roles=ROLE_LABELS,
-        made=made,
+        made=created,
     )
 
 

@@ -25,7 +25,7 @@ def add(request: WebRequest, connection: Connection) -> ViewResult:
     """
     form = request.form
     creator = request.require_administrator().name
-    secret = form["password"] and request.services.automation.sealer.seal(form["password"])
+    secret = form["password"] and request.services.automation.cipher.encrypt(form["password"])
     rule = rules.NewReplicationRule(
         name=form["name"],
         source=form["source"],

@@ -14,7 +14,7 @@ from sampan.hub.accounts import sessions, users
 from sampan.hub.accounts.login_tables import OIDC
 from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import audit_action
-from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.automation.encryption import SecretCipher
 from sampan.hub.sso import identities
 from sampan.hub.sso.identities import AccountNameTaken, AdmissionRules, InvalidAccountName
 from sampan.hub.sso.oidc import LoginResult, OidcProvider, OidcState, SsoLoginFailed
@@ -29,10 +29,10 @@ CALLBACK_PATH = "/login/company/back"
 
 
 class OidcViews:
-    def __init__(self, provider: OidcProvider, rules: AdmissionRules, sealer: SecretSealer) -> None:
+    def __init__(self, provider: OidcProvider, rules: AdmissionRules, cipher: SecretCipher) -> None:
         self._provider = provider
         self._rules = rules
-        self._sealer = sealer
+        self._cipher = cipher
 
     def make_routes(self) -> tuple[SiteRoute, ...]:
         return (
@@ -74,14 +74,14 @@ class OidcViews:
             )
         except SampanError as error:
             return render_login_error(request, "login.html", error, next=next_path)
-        sealed = self._sealer.seal(msgspec.json.encode(state).decode())
-        request.keep(STATE_COOKIE, sealed, STATE_TTL_S)
+        encrypted = self._cipher.encrypt(msgspec.json.encode(state).decode())
+        request.keep(STATE_COOKIE, encrypted, STATE_TTL_S)
         return request.redirect_external(url)
 
     def _read_state(self, request: WebRequest) -> OidcState:
         """Decrypt the state cookie. Raises SsoLoginFailed if it is missing or `state` differs."""
         try:
-            decrypted = self._sealer.unseal(request.request.cookies.get(STATE_COOKIE, ""))
+            decrypted = self._cipher.decrypt(request.request.cookies.get(STATE_COOKIE, ""))
             state = msgspec.json.decode(decrypted, type=OidcState)
         except (DataLoss, msgspec.MsgspecError) as error:
             raise SsoLoginFailed(
@@ -130,8 +130,8 @@ class OidcViews:
     ) -> None:
         """Store the sign-in's refresh token, if any, encrypted for the account."""
         if login.refresh_token:
-            sealed = self._sealer.seal(login.refresh_token)
-            store_refresh_token(connection, self._rules, account, sealed)
+            encrypted = self._cipher.encrypt(login.refresh_token)
+            store_refresh_token(connection, self._rules, account, encrypted)
 
     async def _link(self, request: WebRequest, state: OidcState, login: LoginResult) -> ViewResult:
         """Link the signed-in account to the provider's identity, and redirect to its settings.

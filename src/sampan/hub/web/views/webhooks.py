@@ -53,7 +53,7 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
         name=request.form["name"],
         url=request.form["url"],
         creator=choose_webhook_holder(visible, request.caller),
-        sealer=request.services.automation.sealer,
+        cipher=request.services.automation.cipher,
         secret=request.form["secret"],
     )
     return show_all(request, connection, webhook, secret)
@@ -100,7 +100,7 @@ def set_enabled(request: WebRequest, connection: Connection) -> ViewResult:
 def rotate_secret(request: WebRequest, connection: Connection) -> ViewResult:
     """Replace the webhook's secret, and render its page with the new secret."""
     _, webhook = _get_webhook(request, connection)
-    secret = hooks.rotate_secret(connection, webhook, request.services.automation.sealer)
+    secret = hooks.rotate_secret(connection, webhook, request.services.automation.cipher)
     return show(request, connection, secret)
 
 

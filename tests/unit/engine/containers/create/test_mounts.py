@@ -13,10 +13,15 @@ def test_binds_and_named_and_anonymous_volumes():
     assert (bind.type, bind.source, bind.rw, bind.mode) == ("bind", "/srv/b", False, "ro")
     assert (bind.propagation, bind.create_source) == ("", True)
     named = parse_bind("data:/d")
-    assert (named.type, named.name, named.mode, named.own) == ("volume", "data", "z", False)
+    assert (named.type, named.name, named.mode, named.is_anonymous) == (
+        "volume",
+        "data",
+        "z",
+        False,
+    )
     assert named.copy_up
     anonymous = parse_bind("/only")
-    assert (anonymous.type, anonymous.name, anonymous.own) == ("volume", "", True)
+    assert (anonymous.type, anonymous.name, anonymous.is_anonymous) == ("volume", "", True)
     assert not parse_bind("data:/d:nocopy").copy_up
     assert parse_bind("/a:/b:ro,rslave").propagation == "rslave"
 
@@ -76,7 +81,7 @@ def test_bad_mounts_are_refused_with_dockerd_messages(bad, message):
 
 
 def test_a_bind_may_be_recursively_read_only():
-    assert plan_mount(mount("bind", BindOptions=FORCED)).point.read_only_below
+    assert plan_mount(mount("bind", BindOptions=FORCED)).point.recursive_read_only
 
 
 def test_tmpfs_mounts_keep_docker_s_options():
@@ -100,7 +105,7 @@ def plan(volumes_from=(), volumes=None, **settings):
 
 
 DONOR = (
-    MountPoint("volume", "/shared", name="v1", source="/s/v1", own=True),
+    MountPoint("volume", "/shared", name="v1", source="/s/v1", is_anonymous=True),
     MountPoint("bind", "/conf", source="/etc"),
 )
 

@@ -60,8 +60,8 @@ async def test_host_and_none_cannot_be_combined_with_other_networks(mode, asked)
 async def test_the_container_mac_address_applies_to_the_primary_network():
     old = ContainerConfig(MacAddress=MAC)
     memberships = await planned("front", "back", "front", config=old)
-    assert [membership.asked.MacAddress for membership in memberships.values()] == [MAC, ""]
-    assert (await planned("bridge", "back", config=old))["back"].asked.MacAddress == MAC
+    assert [membership.requested.MacAddress for membership in memberships.values()] == [MAC, ""]
+    assert (await planned("bridge", "back", config=old))["back"].requested.MacAddress == MAC
     with pytest.raises(InvalidArgument, match="must match the identity of a network"):
         await planned("bridge", "back", "front", config=old)
     with pytest.raises(InvalidArgument, match="must match the endpoint-specific MAC address"):

@@ -22,7 +22,7 @@ async def test_a_volume_is_retained_for_a_container_being_created(
         **shared, hub=AttachHub(), rootfs=AsyncMock(), volumes=volumes, trash=keeper
     )
     names = [(await volumes.ensure(None, owner="first")).name for _ in range(2)]
-    points = tuple(MountPoint("volume", f"/{name}", name=name, own=True) for name in names)
+    points = tuple(MountPoint("volume", f"/{name}", name=name, is_anonymous=True) for name in names)
     first = container(mounts=points)
     await registry.add(first)
     with volumes.hold(names[0]):  # `docker run --volumes-from first` isn't done yet

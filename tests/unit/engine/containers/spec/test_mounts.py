@@ -17,7 +17,7 @@ def bind(source, **more):
 def test_binds_are_recursive_and_recursively_read_only(tmp_path):
     assert _to_spec_mount(bind(tmp_path)).options == ("rbind", "rprivate", "rw")
     assert _to_spec_mount(bind(tmp_path, rw=False)).options == ("rbind", "rprivate", "rro")
-    mount = _to_spec_mount(bind(tmp_path, rw=False, read_only_below=False))
+    mount = _to_spec_mount(bind(tmp_path, rw=False, recursive_read_only=False))
     assert mount.options == ("rbind", "rprivate", "ro")
 
 

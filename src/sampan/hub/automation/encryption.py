@@ -15,30 +15,30 @@ from sampan.lib.atomicfile import write_atomic
 KEY_FILE = "sealing.key"
 
 
-class UnsealFailed(DataLoss):
+class DecryptionFailed(DataLoss):
     def __init__(self) -> None:
         super().__init__("a stored secret can't be decrypted: was sealing.key replaced?")
 
 
-class SecretSealer:
+class SecretCipher:
     """Encrypts and decrypts secrets for the database. Thread-safe."""
 
     def __init__(self, key: bytes) -> None:
         self._fernet = Fernet(key)
 
-    def seal(self, text: str) -> str:
+    def encrypt(self, text: str) -> str:
         """Encrypt a secret for storage in the database."""
         return self._fernet.encrypt(text.encode()).decode()
 
-    def unseal(self, sealed: str) -> str:
-        """Decrypt a secret. Raises UnsealFailed if the key is wrong or the data is corrupt."""
+    def decrypt(self, encrypted: str) -> str:
+        """Decrypt a secret. Raises DecryptionFailed if the key is wrong or the data is corrupt."""
         try:
-            return self._fernet.decrypt(sealed.encode()).decode()
+            return self._fernet.decrypt(encrypted.encode()).decode()
         except InvalidToken as error:
-            raise UnsealFailed from error
+            raise DecryptionFailed from error
 
 
-def load_sealer(root: Path) -> SecretSealer:
+def load_cipher(root: Path) -> SecretCipher:
     """Read sealing.key, creating it if it is missing. Blocks. Raises DataLoss if it is invalid."""
     path = root / KEY_FILE
     try:
@@ -47,6 +47,6 @@ def load_sealer(root: Path) -> SecretSealer:
         key = Fernet.generate_key()
         write_atomic(path, key, mode=0o600)
     try:
-        return SecretSealer(key)
+        return SecretCipher(key)
     except ValueError as error:
         raise DataLoss(f"{path} isn't a key: {error}") from error

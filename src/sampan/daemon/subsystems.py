@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 MONITOR_EXIT_TIMEOUT_S = 2
 
 
-class Mechanisms(Struct, frozen=True, kw_only=True):
+class Subsystems(Struct, frozen=True, kw_only=True):
     """The low-level services on which the container operations are built."""
 
     tasks: TaskService
@@ -50,7 +50,7 @@ class Mechanisms(Struct, frozen=True, kw_only=True):
     remapping: Remapping
 
 
-async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
+async def start_subsystems(core: Core, stack: AsyncExitStack) -> Subsystems:
     """Start networking and the task service, and register their shutdown on `stack`.
 
     Also mounts missing cgroup controllers, and sets up user namespace remapping.
@@ -86,7 +86,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     await tasks.start()
     stack.push_async_callback(tasks.close)
     volume_store = core.claims.users.store
-    return Mechanisms(
+    return Subsystems(
         tasks=tasks,
         layout=layout,
         host_limits=HostLimits.detect(layout),

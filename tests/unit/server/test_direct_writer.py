@@ -7,7 +7,7 @@ import pytest
 
 from sampan.lib.concurrency.thread_streams import stream_from_thread
 from sampan.server import streams
-from sampan.server.outlet import SocketOutlet
+from sampan.server.direct_writer import DirectBodyWriter
 from sampan.server.routes import EngineRoute
 
 GET = b"GET /save HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -16,9 +16,9 @@ PIECE = bytes(range(256)) * 700
 
 def saving(write):
     async def handler(call):
-        outlet = SocketOutlet(call)
+        outlet = DirectBodyWriter(call)
         chunks = stream_from_thread(write, outlet)
-        return await streams.send_bytes(call, chunks, "application/x-tar", outlet=outlet)
+        return await streams.send_bytes(call, chunks, "application/x-tar", writer=outlet)
 
     return [EngineRoute("GET", "/save", handler)]
 

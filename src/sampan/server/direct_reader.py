@@ -1,6 +1,6 @@
 """Let the thread that unpacks an upload read it from the client's socket.
 
-    client --chunked--> socket --> SocketInlet --read--> thread
+    client --chunked--> socket --> DirectBodyReader --read--> thread
 
 The gate withholds such a body from aiohttp's parser, which would add a third to the daemon's work.
 The parser gets what the thread leaves: the last chunk's line, or all that follows a failure.
@@ -22,7 +22,7 @@ _CHUNK_HEADER = re.compile(rb"\r\n([0-9a-fA-F]{1,16})[ \t]*(?:;[^\r\n]*)?\r\n")
 _MAX_LINE_BYTES = 8 << 10
 
 
-class SocketInlet(DirectSource):
+class DirectBodyReader(DirectSource):
     """The body of one request, for the event loop as an iterator or for a thread as a file."""
 
     _socket: socket.socket  # set by `open`

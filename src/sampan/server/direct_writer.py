@@ -1,6 +1,6 @@
 """Let the thread that makes an archive write it to the client's socket.
 
-    thread --write--> SocketOutlet --chunked--> socket --> client
+    thread --write--> DirectBodyWriter --chunked--> socket --> client
 
 The event loop sends only the head and the end of the response, because passing the body through the
 loop takes more than twice the CPU time. Short bodies, and all bodies over TLS, still use the loop.
@@ -15,7 +15,7 @@ from aiohttp import HttpVersion11, web
 from sampan.server.call import EngineCall
 
 
-class SocketOutlet:
+class DirectBodyWriter:
     """A duplicate of the client's socket for one response: implements `DirectSink`."""
 
     response: web.StreamResponse  # set by `streams.send_bytes`
