@@ -180,7 +180,7 @@ class ContainerWiring:
         from sampan.engine.updates.changed_data import ChangedData
         from sampan.engine.updates.cutover import ContainerCutover
         from sampan.engine.updates.data import UpdateData
-        from sampan.engine.updates.history import DOCUMENT_KIND, ProjectHistories
+        from sampan.engine.updates.history.histories import DOCUMENT_KIND, ProjectHistories
         from sampan.engine.updates.readiness import ReadinessWatch
         from sampan.engine.updates.replacer import Replacer
         from sampan.engine.updates.revert import DataReverter

@@ -22,8 +22,8 @@ from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.events import ContainerRunExit, EventNote
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
-from sampan.engine.updates.changes import find_replacing_change
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.changes import find_replacing_change
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.errors import InvalidArgument, NotFound, Unavailable
 from sampan.linux.cgroups import CgroupLayout
 from sampan.recorder import disks, facts

@@ -24,7 +24,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.symptoms import SymptomKind, find_symptom
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.trash.store import Trash
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import shorten_id

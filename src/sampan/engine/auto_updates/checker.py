@@ -16,7 +16,7 @@ from sampan.engine.auto_updates.watched import WatchedContainer, make_subject_ke
 from sampan.engine.containers.record import Container
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.structs import BaseComponent

@@ -15,7 +15,7 @@ from sampan.engine.deploys.model import ChangeIntent, ProjectChanged
 from sampan.engine.deploys.outcome import explain_rollback_risk
 from sampan.engine.deploys.references import list_shared, map_units
 from sampan.engine.trash.rules import find_client
-from sampan.engine.updates.changes import is_release
+from sampan.engine.updates.history.changes import is_release
 from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.project import get_service

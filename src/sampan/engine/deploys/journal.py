@@ -19,8 +19,8 @@ from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.model import VERSION, ChangeIntent, ChangeProgress
 from sampan.engine.deploys.outcome import ReplicaStatus, finalize_entry, settle_earlier
 from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.updates.changes import format_job_name, is_unsettled, list_touched
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.changes import format_job_name, is_unsettled, list_touched
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.outcomes import is_failure_of
 from sampan.engine.updates.project import get_service
 from sampan.errors import Conflict, Unsupported

@@ -10,7 +10,7 @@ from sampan.engine.deploys.model import CancelMode
 from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.steps import StepKind
-from sampan.engine.updates.changes import (
+from sampan.engine.updates.history.changes import (
     format_job_name,
     get_service,
     has_effect,

@@ -14,7 +14,7 @@ from sampan.engine.deploys.journal import ChangeJournal, is_working
 from sampan.engine.deploys.outcome import list_partially_applied
 from sampan.engine.deploys.rollback_choice import drop_reverted
 from sampan.engine.findings import ProblemFinding
-from sampan.engine.updates.changes import (
+from sampan.engine.updates.history.changes import (
     find_release_before,
     format_job_name,
     get_service,

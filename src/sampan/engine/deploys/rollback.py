@@ -24,8 +24,8 @@ from sampan.engine.deploys.rollback_choice import (
     choose_rollback,
     complete_history,
 )
-from sampan.engine.updates import changes
 from sampan.engine.updates.differences import UNCHANGED, describe_differences
+from sampan.engine.updates.history import changes
 from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.project import get_service, list_awaited, parse_dependencies
 from sampan.errors import Conflict, NotFound

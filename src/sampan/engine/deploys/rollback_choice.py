@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.engine.updates.changes import (
+from sampan.engine.updates.history.changes import (
     find_release_before,
     get_service,
     has_effect,

@@ -29,7 +29,7 @@ from sampan.engine.deploys.rollback import RollbackPlanner
 from sampan.engine.deploys.rollback_choice import find_undelivered
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.findings import ProblemFinding
-from sampan.engine.updates.changes import find_release_before, has_effect
+from sampan.engine.updates.history.changes import find_release_before, has_effect
 from sampan.engine.updates.project import get_service
 from sampan.engine.updates.retention import map_rollback_images
 from sampan.errors import Conflict, SampanError, SystemFailed

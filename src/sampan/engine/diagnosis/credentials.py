@@ -13,7 +13,7 @@ from sampan.engine.diagnosis.evidence import ChangedCredential
 from sampan.engine.diagnosis.peers import get_display_name
 from sampan.engine.trash.rules import CONTAINER
 from sampan.engine.trash.store import Trash
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.errors import NotFound
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go.gotime import now_ns

@@ -14,7 +14,7 @@ from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates import outcomes
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.retention import list_last_snapshots
 from sampan.volumes.mount_sources import DataLocation
 from sampan.wire.projects.replacement import DataOutcome, DataResult

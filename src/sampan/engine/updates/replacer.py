@@ -37,7 +37,7 @@ from sampan.engine.readiness.check import ReadinessEvidence, list_listening_port
 from sampan.engine.updates.cutover import ContainerCutover
 from sampan.engine.updates.drain import IDLE_S
 from sampan.engine.updates.gate import UpdateGate
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.outcomes import make_version_key

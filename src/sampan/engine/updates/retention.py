@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from sampan.engine.updates.changes import is_release, is_retried, list_images, list_touched
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.changes import is_release, is_retried, list_images, list_touched
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.volumes.snapshots import RETENTION_NS

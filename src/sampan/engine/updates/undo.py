@@ -22,7 +22,7 @@ from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.symptoms import SymptomKind, find_symptom
 from sampan.engine.updates.changed_data import ChangedData, UnresolvedData
 from sampan.engine.updates.gate import UpdateGate
-from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.outcomes import (
     add_served_clients_warning,
     can_revert,

@@ -22,7 +22,9 @@ from sampan.engine.causes import get_current_cause
 from sampan.engine.containers.kinds import PROJECT_LABEL
 from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent
-from sampan.engine.updates.changes import (
+from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.differences import describe_differences
+from sampan.engine.updates.history.changes import (
     begin_change,
     close_problems,
     find_replacing_change,
@@ -31,9 +33,7 @@ from sampan.engine.updates.changes import (
     list_problems,
     trim_history,
 )
-from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.differences import describe_differences
-from sampan.engine.updates.history_reader import HistoryReader
+from sampan.engine.updates.history.reader import HistoryReader
 from sampan.engine.updates.project import ProjectReplicas
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.updates.history import DOCUMENT_KIND, ProjectHistories
+from sampan.engine.updates.history.histories import DOCUMENT_KIND, ProjectHistories
 from sampan.store.metadata import Documents
 from sampan.wire.containers import CreateRequest
 from sampan.wire.projects.replacement import ProjectChange, ReplacedContainer

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.updates.changes import RETRY_WINDOW_S, is_retried
+from sampan.engine.updates.history.changes import RETRY_WINDOW_S, is_retried
 from sampan.wire.projects.replacement import FailedUpdate, ProjectChange
 
 

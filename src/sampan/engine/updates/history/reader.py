@@ -1,4 +1,4 @@
-"""Queries on the in-memory histories of projects. history.py loads and writes them."""
+"""Queries on the in-memory histories of projects. histories.py loads and writes them."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -9,14 +9,14 @@ from msgspec.structs import replace
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, Container
 from sampan.engine.definitions.containers import ContainerDefinitions
-from sampan.engine.updates.changes import (
+from sampan.engine.updates.differences import describe_differences, describe_legacy_differences
+from sampan.engine.updates.history.changes import (
     begin_change,
     find_replacing_change,
     get_service,
     is_retried,
     list_problems,
 )
-from sampan.engine.updates.differences import describe_differences, describe_legacy_differences
 from sampan.errors import NotFound
 from sampan.wire.projects.replacement import (
     FailedUpdate,

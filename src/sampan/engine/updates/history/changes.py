@@ -1,4 +1,4 @@
-"""Begin, find and compare the changes of a history (history.py).
+"""Begin, find and compare the changes of a history (histories.py).
 
 A change records only what it replaced, added and removed. Release N is the state of the project
 after change N, if that change succeeded. Undoing all later changes restores that release.

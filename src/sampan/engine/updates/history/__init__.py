@@ -1,0 +1,1 @@
+"""The history of changes of each project or standalone container."""
