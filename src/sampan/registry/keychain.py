@@ -55,15 +55,12 @@ def parse_auth_header(value: str | None) -> Credentials:
 
 
 def parse_config_header(value: str | None) -> dict[str, Credentials]:
-    """Decode `X-Registry-Config` (build) into credentials by host; {} if it is invalid.
-
-    Raises ValueError if an entry has a bad `auth`.
-    """
+    """Decode `X-Registry-Config` (build) into credentials by host; {} if it is invalid."""
     try:
         decoded = msgspec.json.decode(_decode_base64(value or ""), type=dict[str, _AuthConfig])
+        return {parse_server(server): convert_auth_config(auth) for server, auth in decoded.items()}
     except (ValueError, msgspec.MsgspecError):
         return {}
-    return {parse_server(server): convert_auth_config(config) for server, config in decoded.items()}
 
 
 class _ConfigFile(msgspec.Struct, frozen=True):

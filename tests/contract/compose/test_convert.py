@@ -152,7 +152,11 @@ def test_files_go_into_a_directory_and_secrets_are_for_their_owner_only(tmp_path
         manifest = yaml.safe_load(file.read_text())
         assert manifest["metadata"]["labels"]["app.kubernetes.io/part-of"] == "other"
         validate(manifest)
-    assert (place / "jwt-secret.yaml").stat().st_mode & 0o777 == 0o600
+    secret = place / "jwt-secret.yaml"
+    assert secret.stat().st_mode & 0o777 == 0o600
+    secret.chmod(0o644)
+    assert convert("61-full-stack", *words)[0] == 0
+    assert secret.stat().st_mode & 0o777 == 0o600
 
 
 def test_invalid_arguments_are_refused():

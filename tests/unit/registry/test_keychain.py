@@ -46,5 +46,10 @@ def test_build_header_maps_registries_and_knows_the_hub_by_its_index():
     assert keychain.select_credentials(credentials, "other.example") is ANONYMOUS
 
 
+def test_a_config_header_with_a_malformed_auth_gives_no_credentials():
+    header = base64.urlsafe_b64encode(b'{"reg.example": {"auth": "/w=="}}').decode()
+    assert keychain.parse_config_header(header) == {}
+
+
 def test_repr_shows_no_secret():
     assert "hunter2" not in repr(Credentials("me", "hunter2", "hunter2", "hunter2"))

@@ -111,13 +111,15 @@ def _load_source(context: Context, flags: Flags, names: list[str]) -> Conversion
 def _write_files(context: Context, output_dir: str, files: dict[str, str]) -> None:
     """Write the files into `output_dir`, creating it if necessary, and print their paths.
 
-    Existing files are overwritten. New secret manifests get mode 0600. Raises Exit on an I/O error.
+    Existing files are overwritten. Secret manifests get mode 0600. Raises Exit on an I/O error.
     """
     directory = Path(output_dir)
     try:
         directory.mkdir(parents=True, exist_ok=True)
         for name, text in files.items():
-            (directory / name).touch(mode=0o600 if name.endswith(SECRET_FILE_SUFFIX) else 0o666)
+            if name.endswith(SECRET_FILE_SUFFIX):
+                (directory / name).touch(mode=0o600)
+                (directory / name).chmod(0o600)  # it may have existed with a wider mode
             (directory / name).write_text(text, encoding="utf-8")
             context.println(str(directory / name))
     except OSError as error:
