@@ -329,7 +329,7 @@ class EngineApi:
     def describe_files(self, paths: Sequence[str], containers: Sequence[str]) -> Json | None:
         """Return the engine's report on host paths and container mounts.
 
-        It has `Absent` and `Missing` paths, `Copies` and `Stale` mounts. Returns None if the engine
+        The report is a `ProjectFileState` (engine/project_files.py). Returns None if the engine
         does not have the feature, or responds with 403 or 404.
         """
         if not self.client.has_feature(PROJECT_FILES):

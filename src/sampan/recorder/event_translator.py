@@ -180,7 +180,7 @@ class EventTranslator:
         """Return the part of a fact's detail that may hold a health check's output, or "".
 
         That is an UNHEALTHY fact's output, or the reason of a failed update whose new container had
-        a health check; TRIAL facts record which containers had one.
+        a health check; SUCCESSOR_EXITED facts record which containers had one.
         """
         container = note.container
         attributes = note.event.attributes
@@ -272,7 +272,7 @@ class EventTranslator:
         """Describe an exit as requested, unobserved or unexpected: kind, summary and detail.
 
         `timeout` is the note of an expired stop timeout. Observed exits of an update's hidden
-        containers are TRIAL facts, except the old container's requested stop.
+        containers are SUCCESSOR_EXITED facts, except the old container's requested stop.
         """
         code = end.status.code
         exited_ns = end.status.exited_ns
@@ -404,7 +404,7 @@ def _describe_note(container: Container, event: EngineEvent) -> _Description | N
 def _describe_failed_start(container: Container, attributes: Mapping[str, str]) -> _Description:
     """Describe a failed start with its hint, without the runtime's error prefix.
 
-    The kind is START_FAILED, or TRIAL for a container in an update.
+    The kind is START_FAILED, or SUCCESSOR_EXITED for a container in an update.
     """
     reason = _START_ERROR_PREFIX.sub("", attributes["reason"]).removesuffix(": unknown")
     detail = f": {sanitize_line(reason)}"

@@ -26,11 +26,11 @@ class UpdateErrorKind(Enum):
 
 
 def classify_error(error: SampanError) -> UpdateErrorKind:
-    """Return how an update treats the error; errors of an unknown type are LASTING.
+    """Return how an update treats the error; errors of an unknown type are PERMANENT.
 
-    A removed container or a competing change is OVERTAKEN. A failed or cancelled replacement or
-    migration is TOLD. Unavailability, a 429 or 5xx response, a pruned image, a changed project and
-    a disturbed data claim are PASSING.
+    A removed container or a competing change is SUPERSEDED. A failed or cancelled replacement or
+    migration is REPORTED. Unavailability, a 429 or 5xx response, a pruned image, a changed project
+    and a disturbed data claim are TRANSIENT.
     """
     match error:
         case NoSuchContainer() | RemovalInProgress() | AlreadyReplacing() | ChangeCancelled():
@@ -50,7 +50,7 @@ def classify_error(error: SampanError) -> UpdateErrorKind:
 
 
 def is_problem(kind: UpdateErrorKind, duration_s: float) -> bool:
-    """Return whether to report the error: if LASTING, or PASSING for `TRANSIENT_GRACE_S`."""
+    """Return whether to report the error: if PERMANENT, or TRANSIENT for `TRANSIENT_GRACE_S`."""
     return kind is UpdateErrorKind.PERMANENT or (
         kind is UpdateErrorKind.TRANSIENT and duration_s >= TRANSIENT_GRACE_S
     )

@@ -82,7 +82,7 @@ class TargetService(Wire, frozen=True, kw_only=True):
     DependsOn: list[TargetDependency] = []
     Hooks: ServiceHooks = ServiceHooks()
     IsMigration: bool = False  # another service waits for it to complete
-    IsChecked: bool = False  # containers that are only started must become ready too
+    IsChecked: bool = False  # all new containers must become ready, not only those of REPLACE
     IsExclusive: bool = False  # all old replicas stop before the first new replica starts
     WantsSnapshot: bool = False
 

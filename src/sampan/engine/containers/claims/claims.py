@@ -1,15 +1,16 @@
 """Data claims: the locks that an operation takes before it copies or replaces user data.
 
-    claim     taken by                              containers with write access
-    READ      an update's snapshot                  keep running
-    COPY      `volume snapshot`, `clone`, `export`  keep running; a second copy is refused
-    STILL     a backup, `--pause`, `commit`         are frozen (freeze.py)
-    ALONE     a revert, a rollback, a restore       must be stopped; every other claim is excluded
-    watch     an uncommitted stop-first update      run, and are recorded as writers
+    mode       taken by                              containers with write access
+    READ       an update's snapshot                  keep running
+    COPY       `volume snapshot`, `clone`, `export`  keep running; a second copy is refused
+    FROZEN     a backup, `--pause`, `commit`         are frozen (freeze.py)
+    EXCLUSIVE  a revert, a rollback, a restore       must be stopped; every other claim is excluded
 
-Starts, execs, updates and restart policies call `admit`, which waits while a STILL or ALONE claim
-covers the container. Claims are lost when the daemon exits. A watch is stored in the new
-container's record, so it lasts as long as the update.
+Starts, execs, updates and restart policies call `admit`, which waits while a FROZEN or EXCLUSIVE
+claim covers the container. Claims are lost when the daemon exits.
+
+An uncommitted stop-first update takes no claim, but tracks which other containers may have written
+to its data. That is stored in the new container's record, so it lasts as long as the update.
 
 Data that an unfinished restore has yet to write is `unrestored`. That state can last for hours, and
 across reboots, so a start on such data is refused instead of waiting.
@@ -68,7 +69,7 @@ class DataClaim(Struct, eq=False):
     holder: object = field(default_factory=asyncio.current_task)
 
     def conflicts_with(self, other: "DataClaim") -> bool:
-        """Return whether the claims overlap, and one is ALONE or both are COPY."""
+        """Return whether the claims overlap, and one is EXCLUSIVE or both are COPY."""
         modes = {self.mode, other.mode}
         if ClaimMode.EXCLUSIVE not in modes and modes != {ClaimMode.COPY}:
             return False
@@ -136,7 +137,7 @@ class DataClaims(BaseComponent, kw_only=True):
     freezes: Freezes
     unrestored: Sequence[UnrestoredData] = ()
     _claims: list[DataClaim] = field(default_factory=list)
-    _freeze_waiters: list[object] = field(default_factory=list)  # tasks waiting for a STILL claim
+    _freeze_waiters: list[object] = field(default_factory=list)  # waiting for a FROZEN claim
     _pending_stops: dict[asyncio.Future[Any], ContainerId] = field(default_factory=dict)
 
     # --- claims -----------------------------------------------------------------------------------
@@ -275,9 +276,9 @@ class DataClaims(BaseComponent, kw_only=True):
     def _find_conflict(self, claim: DataClaim) -> Conflict | None:
         """Return the error that explains why the claim cannot be granted now, or None.
 
-        A conflicting claim gives DataClaimed, except that an in-place ALONE claim ignores holders
-        that are waiting to freeze. A STILL claim also conflicts with a covered container that is
-        being updated, started or stopped.
+        A conflicting claim gives DataClaimed, except that an in-place EXCLUSIVE claim ignores
+        holders that are waiting to freeze. A FROZEN claim also conflicts with a covered container
+        that is being updated, started or stopped.
         """
         for other in filter(claim.conflicts_with, self._claims):
             # A copy that waits for an update to finish must not block that update's revert. The

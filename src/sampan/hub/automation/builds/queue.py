@@ -72,7 +72,7 @@ class AutomatedBuild(Struct, frozen=True):
         return SourceRef(self.source_type, self.source_ref)
 
     @property
-    def is_open(self) -> bool:
+    def is_active(self) -> bool:
         """Return whether the build is still waiting or running."""
         return self.state in ACTIVE_STATES
 
@@ -224,7 +224,7 @@ def finish(
 
 def request_cancel(connection: Connection, build: AutomatedBuild) -> None:
     """Cancel a pending build or flag a running build. Raises Conflict if it has finished."""
-    if not build.is_open:
+    if not build.is_active:
         raise Conflict(f"the build has already finished: {build.state}")
     _update(connection, build.id, cancel_requested=True)
     if build.state == BuildStatus.PENDING:

@@ -100,9 +100,9 @@ async def show(request: WebRequest) -> ViewResult:
 
     render, build = await request.read(load)
     read = partial(request.services.automation.read_log, build.id)
-    text = "" if build.is_open else (await read()).decode("utf-8", "replace")
+    text = "" if build.is_active else (await read()).decode("utf-8", "replace")
     page = render("build.html", build=build, log=text, took=format_duration)
-    if not build.is_open:
+    if not build.is_active:
         return page
     return await stream_log(
         request.request, request.render_response(page), read, partial(_render_result, request)
@@ -121,7 +121,7 @@ async def _render_result(request: WebRequest) -> str:
         )
     except (SignInRequired, RepositoryNotFound, MissingRight, BuildNotFound) as error:
         raise LogAccessLost from error
-    if build.is_open:
+    if build.is_active:
         return ""
     kind = "good" if build.state == BuildStatus.SUCCESS else "bad"
     duration = format_duration(build)
