@@ -31,6 +31,13 @@ def find_program(commit):
     return program
 
 
+def copy_program(commit, home):
+    """Install a commit's `sampan` in `home`, for a test that changes its files, and return it."""
+    program = home / "bin/sampan"
+    _install(commit, home, program)
+    return program
+
+
 def _install(commit, home, program):
     command = ["git", "-C", ROOT, "archive", commit, "src", "packaging/sampan"]
     archive = subprocess.run(command, capture_output=True, check=False)
