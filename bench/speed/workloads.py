@@ -58,7 +58,7 @@ def workload(*facts, **more):
     return keep
 
 
-@workload(0.32, CLIENTS, known=0.38)
+@workload(0.32, CLIENTS, known=0.35)
 def run(engine, scratch):
     """run --rm busybox true"""
     yield lambda: engine.timed(*RUN)
@@ -70,7 +70,7 @@ def run_nonet(engine, scratch):
     yield lambda: engine.timed("run", "--network", "none", *RUN[1:])
 
 
-@workload(0.33, CLIENTS, known=0.45)
+@workload(0.33, CLIENTS, known=0.4)
 def run_published(engine, scratch):
     """run -d -p 80"""
 
@@ -103,7 +103,7 @@ def exec_true(engine, scratch):
         yield lambda: engine.timed("exec", *names, "true")
 
 
-@workload(known=0.99)
+@workload(known=1.01)
 def rm(engine, scratch):
     """rm of a stopped container"""
 
@@ -114,7 +114,7 @@ def rm(engine, scratch):
     yield once
 
 
-@workload(known=0.97)
+@workload(known=0.87)
 def ps_50(engine, scratch):
     """ps -a with 50 containers"""
     names = [engine.docker("create", BUSYBOX, "true") for _ in range(50)]
@@ -173,7 +173,7 @@ def _holding_blob(engine: Driven, scratch: Path) -> Iterator[Path]:
     engine.remove("holder")
 
 
-@workload(known=0.93)
+@workload(known=0.8)
 def exec_pipe(engine, scratch):
     """100 MB through exec -i cat"""
     with _holding_blob(engine, scratch) as blob, engine.sleeping() as names:
@@ -187,7 +187,7 @@ def export(engine, scratch):
         yield lambda: engine.time(lambda: engine.pass_on("export", "holder"))
 
 
-@workload(0.9, judged_by="wall", known=1.16)
+@workload(0.9, judged_by="wall", known=1.16)  # when dockerd does not wait for the disk
 def cp_in(engine, scratch):
     """cp of 100 MB into a stopped container (goal: wall-clock time)"""
     with _holding_blob(engine, scratch) as blob:
@@ -224,7 +224,7 @@ def build_cold(engine, scratch):
     yield _building(engine, scratch, _list_steps(4), "--no-cache")
 
 
-@workload(0.92, known=1.09)  # the docker CLI alone, and 15 %
+@workload(0.92, known=1.04)  # the docker CLI alone, and 15 %
 def build_cached(engine, scratch):
     """10 cached steps, classic protocol"""
     yield _building(engine, scratch, _list_steps(10))
@@ -236,14 +236,14 @@ def build_copy(engine, scratch):
     yield _copying(engine, scratch)
 
 
-@workload(0.30, ("dockerd",), known=0.35)
+@workload(0.30, ("dockerd",), known=0.33)
 def buildx_cold(engine, scratch):
     """4 RUN steps, buildx"""
     with engine.buildx():
         yield _building(engine, scratch, _list_steps(4), "--no-cache")
 
 
-@workload(0.42, ("dockerd",), known=0.51)
+@workload(0.42, ("dockerd",), known=0.49)
 def buildx_copy(engine, scratch):
     """COPY of 2,000 files, buildx"""
     with engine.buildx():
@@ -285,7 +285,7 @@ def _import_big(engine: Driven) -> None:
     engine.docker("import", "-", BIG, stdin=_make_big_archive())
 
 
-@workload(0.36, STORES, known=0.58)
+@workload(0.36, STORES, known=0.5)
 def load(engine, scratch):
     """load of 100 MB"""
     _import_big(engine)
@@ -322,7 +322,7 @@ def push_first(engine, scratch):
     yield once
 
 
-@workload(0.5, STORES, known=0.65)  # receiving, inflating and hashing alone, and 15 %
+@workload(0.5, STORES, known=0.49)  # receiving, inflating and hashing alone, and 15 %
 def pull(engine, scratch):
     """pull of 100 MB"""
     _import_big(engine)
@@ -340,7 +340,7 @@ def pull(engine, scratch):
         engine.docker("rmi", name)
 
 
-@workload(0.5, STORES, "wall", rounds=2, warms_up=False)
+@workload(0.5, STORES, "wall", rounds=2, warms_up=False, known=0.52)
 def pull_large(engine, scratch):
     """pull of 2 GB in 12 layers with 100,000 files, and a run of it (goal: wall-clock time)"""
     shared = scratch.with_name(f"sampan-bench-large-{os.getppid()}")  # by all engines' registries
@@ -391,7 +391,7 @@ def _serving(engine: Driven, scratch: Path) -> Iterator[tuple[str, int]]:
     engine.remove(name)
 
 
-@workload(0.99, known=1.02)  # loopback, and 15 %
+@workload(0.99, known=1.03)  # loopback, and 15 %
 def http(engine, scratch):
     """10,000 requests through a published port (wrk, nginx, 16 connections)"""
     with _serving(engine, scratch) as (host, port):
@@ -406,7 +406,7 @@ def http(engine, scratch):
         yield once
 
 
-@workload(known=1.03)
+@workload(known=1.0)
 def tcp_1gb(engine, scratch):
     """1 GB through a published port"""
     with _serving(engine, scratch) as (host, port):
@@ -414,7 +414,7 @@ def tcp_1gb(engine, scratch):
         yield lambda: engine.time(lambda: subprocess.run(words, check=True))
 
 
-@workload(0.4, ("dockerd",), "wall", rounds=7, known=0.38)
+@workload(0.4, ("dockerd",), "wall", rounds=7, known=0.41)
 def boot_50(engine, scratch):
     """from the daemon's start after a reboot until 50 ports answer (goal: wall-clock time)"""
     ports = range(8100, 8150)
