@@ -53,9 +53,9 @@ class ApiRoute(Struct, frozen=True):
 
     @property
     def body_type(self) -> type | None:
-        """The struct that the request's body is decoded into: the type of the handler's `given`."""
-        # Looked up by name: every handler must call its body parameter `given`.
-        annotation: type | None = self.handler.__annotations__.get("given")
+        """The struct that the request's body is decoded into: the type of the handler's `body`."""
+        # Looked up by name: every handler must call its body parameter `body`.
+        annotation: type | None = self.handler.__annotations__.get("body")
         return annotation
 
 

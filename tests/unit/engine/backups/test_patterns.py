@@ -41,9 +41,9 @@ def test_only_docker_s_own_directories_in_its_root_belong_to_the_system():
 
 
 def test_a_missing_directory_is_ignored_if_its_container_exited_long_ago(tmp_path):
-    def find_source(*, has_long_ended):
+    def find_source(*, exited_long_ago):
         mounts = [ResolvedMount(Type="bind", Source=f"{tmp_path}/out")]
-        user = DataUser("old", {}, mounts, exited_long_ago=has_long_ended)
+        user = DataUser("old", {}, mounts, exited_long_ago=exited_long_ago)
         return list_sources(EngineData("/none", [], [user]), BackupSettings())[0]
 
     assert find_source(exited_long_ago=True).skip_reason == REASON_MISSING
