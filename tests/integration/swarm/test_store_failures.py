@@ -86,10 +86,10 @@ async def test_a_backup_can_be_restored(members, tmp_path):
         await store.apply(Update(with_text(read(store, item), "after the backup")))
     for name in "abc":
         await members.stop(name)
-    members.directory = tmp_path / "restored"
-    members.directory.mkdir()
+    members.folder = tmp_path / "restored"
+    members.folder.mkdir()
     settings = members.processes["a"].settings
-    settings = replace(settings, data_dir=members.directory / "a", initial_cluster={})
+    settings = replace(settings, data_dir=members.folder / "a", initial_cluster={})
     assert await restore(tmp_path / "backups", settings) == path
     members.start("a")
     async with members.store("a") as store:
