@@ -59,7 +59,7 @@ async def _invite_or_revoke(
     ]
     if request.services.mailer.is_enabled:
         return request.redirect(path, note="invited")
-    return await request.run_view(page, made=links)
+    return await request.run_view(page, created=links)
 
 
 def show(request: WebRequest, connection: Connection) -> ViewResult:
