@@ -10,6 +10,7 @@ import functools
 import json
 import os
 import re
+from unittest.mock import patch
 
 import botocore.session
 import pytest
@@ -157,6 +158,8 @@ def test_files_go_into_a_directory_and_secrets_are_for_their_owner_only(tmp_path
     secret.chmod(0o644)
     assert convert("61-full-stack", *words)[0] == 0
     assert secret.stat().st_mode & 0o777 == 0o600
+    with patch("pathlib.Path.chmod", side_effect=PermissionError):  # as on FAT
+        assert convert("61-full-stack", *words)[0] == 0
 
 
 def test_invalid_arguments_are_refused():

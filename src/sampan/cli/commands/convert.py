@@ -6,6 +6,7 @@ something was dropped.
 """
 
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from sampan.cli.command import Command, Exit
@@ -111,7 +112,8 @@ def _load_source(context: Context, flags: Flags, names: list[str]) -> Conversion
 def _write_files(context: Context, output_dir: str, files: dict[str, str]) -> None:
     """Write the files into `output_dir`, creating it if necessary, and print their paths.
 
-    Existing files are overwritten. Secret manifests get mode 0600. Raises Exit on an I/O error.
+    Existing files are overwritten. Secret manifests get mode 0600 where that is permitted. Raises
+    Exit on an I/O error.
     """
     directory = Path(output_dir)
     try:
@@ -119,7 +121,9 @@ def _write_files(context: Context, output_dir: str, files: dict[str, str]) -> No
         for name, text in files.items():
             if name.endswith(SECRET_FILE_SUFFIX):
                 (directory / name).touch(mode=0o600)
-                (directory / name).chmod(0o600)  # it may have existed with a wider mode
+                # It may have existed with a wider mode. FAT and other users' files refuse chmod.
+                with suppress(PermissionError):
+                    (directory / name).chmod(0o600)
             (directory / name).write_text(text, encoding="utf-8")
             context.println(str(directory / name))
     except OSError as error:

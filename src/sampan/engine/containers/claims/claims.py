@@ -252,7 +252,7 @@ class DataClaims(BaseComponent, kw_only=True):
                 raise DataInUse(source, users)
 
     async def check_no_host_writers(self, sources: Iterable[DataLocation]) -> None:
-        """Raise DataOpenForWriting if a host process is writing to a file of the data."""
+        """Raise DataOpenForWriting if a host process has a file of the data open for writing."""
         for source in sources:
             if holder := await self.users.find_host_writer(source):
                 raise DataOpenForWriting(source, holder)
