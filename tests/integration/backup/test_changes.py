@@ -15,8 +15,8 @@ from sampan.backup_worker.layers import list_files
 from sampan.backup_worker.model import SavedGroup, SavedTree
 from sampan.backup_worker.output import StepCounter
 from sampan.backup_worker.restic import Restic
-from sampan.backup_worker.saving import changes, reading
-from sampan.backup_worker.saving.changes import FirstScan
+from sampan.backup_worker.saving import reading
+from sampan.backup_worker.saving.changes import DiskReserve, FirstScan
 from sampan.backup_worker.saving.pausing import WriterPause
 from sampan.backup_worker.scanning import rescan, scan_tree
 from sampan.backup_worker.session import BackupSession
@@ -33,8 +33,8 @@ NAMES = ("a", "b", "c[1]", os.fsdecode(b"caf\xe9"))
 def session(request, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(request.param))
     monkeypatch.setattr(reading, "_LARGE_FILE_BYTES", 200_000)
-    for module in (changes, reading):  # however full this machine's disk is
-        monkeypatch.setattr(module, "measure_spare_bytes", lambda _folder: 1 << 30)
+    # The results must not depend on how full this machine's disk is.
+    monkeypatch.setattr(DiskReserve, "measure_spare_bytes", lambda _reserve: 1 << 30)
     settings = BackupSettings(repository=str(make_repository(tmp_path)[0]), key=KEY)
     restic = Restic(settings, tmp_path / "cache", "engine")
     (tmp_path / "work").mkdir()
@@ -176,15 +176,15 @@ def test_an_advance_copy_is_dropped_to_free_space_for_an_earlier_group(
     write_files(tmp_path, {"early/small": "text", "late/d/large": "x" * 400_000})
     measures = []
 
-    def measure_spare(_folder):
+    def measure_spare(_reserve):
         measures.append(scan_tree(str(session.work)).disk_bytes)
         return 1_000_000 - measures[-1]
 
     def grow():
         write_files(tmp_path, {"early/new": "x" * 700_000})
 
-    monkeypatch.setattr(changes, "measure_spare_bytes", measure_spare)
+    monkeypatch.setattr(DiskReserve, "measure_spare_bytes", measure_spare)
     steps = {"before_reading": grow, "before_pause": list, "in_pause": list}
     trees = save(session, [tmp_path / "early", tmp_path / "late"], **steps, are_apart=True)
-    assert 400_000 < measures[1] < 500_000  # the large file was copied during the first reading
+    assert 400_000 < measures[2] < 500_000  # the large file was copied during the first reading
     assert all(tree.changes for tree in trees)  # so neither was read during its pause

@@ -44,13 +44,23 @@ _TIMESTAMP_GRANULARITY_NS = 10**9
 _FRESH_FOR_S = 10.0  # a younger copy is not updated again until the pause
 
 
-def measure_spare_bytes(directory: Path) -> int:
-    """Return the bytes available for copies; the result may be negative.
+class DiskReserve:
+    """The free space that the copies of one backup must leave on the disk of `directory`.
 
-    Reserves a tenth of the disk, or the trash's reserve if that is more.
+    It is a tenth of the disk, but at most 90% of the space that is free at first, so that a large,
+    nearly full disk still has room for small copies. It is never less than the trash's reserve.
     """
-    disk = shutil.disk_usage(directory)
-    return disk.free - max(disk.total // 10, compute_reserve_bytes(disk.total))
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        disk = shutil.disk_usage(directory)
+        self._reserve_bytes = max(
+            min(disk.total // 10, disk.free * 9 // 10), compute_reserve_bytes(disk.total)
+        )
+
+    def measure_spare_bytes(self) -> int:
+        """Return the space that is now free beyond the reserve; the result may be negative."""
+        return shutil.disk_usage(self._directory).free - self._reserve_bytes
 
 
 class FirstScan:
@@ -101,11 +111,14 @@ class ChangeCopy:
     `finish` sets `entries` to its entry count.
     """
 
-    def __init__(self, tree: SavedTree, directory: Path, first_scan: FirstScan) -> None:
+    def __init__(
+        self, tree: SavedTree, directory: Path, first_scan: FirstScan, reserve: DiskReserve
+    ) -> None:
         self.tree = tree
         self.directory = directory
         self.entries = 0
         self._first_scan = first_scan
+        self._reserve = reserve
         self._copied: dict[str, _CopiedEntry] = {}
         self._listings: dict[str, list[str]] = {}
         self._scan = TreeScan()
@@ -264,7 +277,7 @@ class ChangeCopy:
                 if link_target:
                     copy.hardlink_to(link_target)
                 elif is_file:
-                    _copy_file(source, copy, check_abort)
+                    _copy_file(source, copy, self._reserve, check_abort)
                 elif stat.S_ISLNK(file_stat.st_mode):
                     copy.symlink_to(os.readlink(source))  # noqa: PTH115 - a Path would normalize it
                 elif not stat.S_ISDIR(file_stat.st_mode):
@@ -302,7 +315,7 @@ def _can_update_in_place(old: os.stat_result, new: os.stat_result) -> bool:
     return are_files and (old.st_ino, old.st_nlink) == (new.st_ino, new.st_nlink)
 
 
-def _copy_file(source: Path, copy: Path, check_abort: AbortCheck) -> None:
+def _copy_file(source: Path, copy: Path, reserve: DiskReserve, check_abort: AbortCheck) -> None:
     """Clone a regular file, or else write what differs into its copy.
 
     Raises InsufficientDiskSpace, and FileNotFoundError if the source is no longer a regular file.
@@ -321,18 +334,22 @@ def _copy_file(source: Path, copy: Path, check_abort: AbortCheck) -> None:
         with suppress(OSError):
             fcntl.ioctl(writer, _FICLONE, reader)
             return
-        _write_differences(reader, writer, file_stat, copy.parent, check_abort)
+        _write_differences(reader, writer, file_stat, reserve, check_abort)
 
 
 def _write_differences(
-    reader: int, writer: int, file_stat: os.stat_result, directory: Path, check_abort: AbortCheck
+    reader: int,
+    writer: int,
+    file_stat: os.stat_result,
+    reserve: DiskReserve,
+    check_abort: AbortCheck,
 ) -> None:
     """Write the blocks that differ into a file of the same size; skip the holes in both.
 
-    Raises InsufficientDiskSpace if that would use the reserve of the disk that has `directory`.
+    Raises InsufficientDiskSpace if that would use the `reserve`.
     """
     allocated_bytes = os.fstat(writer).st_blocks * 512
-    spare_bytes = measure_spare_bytes(directory)
+    spare_bytes = reserve.measure_spare_bytes()
     needed_bytes = file_stat.st_blocks * 512 - allocated_bytes
     if needed_bytes > max(spare_bytes, 0):
         raise InsufficientDiskSpace("its changing files don't fit into the data root")
@@ -343,7 +360,7 @@ def _write_differences(
         if position % (_BLOCK_BYTES << 7) == 0:
             check_abort()
             # The copy of a compressed file may need more space than its block count says.
-            if position and needed_bytes > 0 and measure_spare_bytes(directory) < 0:
+            if position and needed_bytes > 0 and reserve.measure_spare_bytes() < 0:
                 raise InsufficientDiskSpace("its changing files don't fit into the data root")
         new = os.pread(reader, min(_BLOCK_BYTES, file_stat.st_size - position), position)
         if not new:  # a host process has shortened it

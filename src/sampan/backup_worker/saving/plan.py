@@ -6,7 +6,7 @@ from pathlib import Path
 from sampan.backup_worker.groups import measure_source, warn_about_omissions
 from sampan.backup_worker.model import SavedTree
 from sampan.backup_worker.output import send
-from sampan.backup_worker.saving.changes import FirstScan, can_reflink, measure_spare_bytes
+from sampan.backup_worker.saving.changes import DiskReserve, FirstScan, can_reflink
 from sampan.backup_worker.saving.losses import SourceHistory
 from sampan.backup_worker.server import plan_engine_files
 from sampan.client.api import Client
@@ -54,7 +54,7 @@ def list_plan(
 
 def _warn_about_long_pause(tree: SavedTree, busy_bytes: int, directory: Path) -> None:
     """Warn if the tree's busy files can be neither copied nor reflinked into `directory`."""
-    spare_bytes = max(measure_spare_bytes(directory), 0)
+    spare_bytes = max(DiskReserve(directory).measure_spare_bytes(), 0)
     if busy_bytes >= spare_bytes and not can_reflink(tree, directory):
         send(
             warning=f"Warning: the changes of {tree.title} would be read during its pause, which "

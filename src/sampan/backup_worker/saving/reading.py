@@ -18,12 +18,7 @@ from functools import partial
 from sampan.backup_worker.model import SavedChanges, SavedGroup, SavedTree
 from sampan.backup_worker.output import send
 from sampan.backup_worker.restic import ResticBackupResult, escape_path
-from sampan.backup_worker.saving.changes import (
-    ChangeCopy,
-    FirstScan,
-    can_reflink,
-    measure_spare_bytes,
-)
+from sampan.backup_worker.saving.changes import ChangeCopy, DiskReserve, FirstScan, can_reflink
 from sampan.backup_worker.saving.pausing import WriterPause
 from sampan.backup_worker.scanning import rescan
 from sampan.backup_worker.session import BackupSession, format_error
@@ -59,6 +54,7 @@ class TreeReader:
         self._pause = pause
         self._written = written
         self._running = running
+        self._reserve = DiskReserve(session.work)
         self._first_pass = ResticBackupResult()
         self._precopies: dict[SavedTree, ChangeCopy] = {}  # begun during the first pass
         self._copies: list[ChangeCopy] = []  # finished, and not read yet
@@ -97,7 +93,7 @@ class TreeReader:
         most `_MAX_SKIPPED_FILES` are returned.
         """
         work_dir = self._session.work
-        spare_bytes = measure_spare_bytes(work_dir) // 2  # the rest is for unforeseen changes
+        spare_bytes = self._reserve.measure_spare_bytes() // 2  # the rest is for unforeseen changes
         skipped: dict[str, SavedTree] = {}
         for tree in trees:
             busy = (
@@ -136,7 +132,9 @@ class TreeReader:
         if tree in self._precopies:
             return self._precopies.pop(tree)
         name = hash_text(tree.title + tree.engine_file)
-        return ChangeCopy(tree, self._session.work / "changes" / name, self._first_scan)
+        return ChangeCopy(
+            tree, self._session.work / "changes" / name, self._first_scan, self._reserve
+        )
 
     def _needs_second_pass(self, tree: SavedTree) -> bool:
         """Return whether the tree may differ from the first pass.
