@@ -19,6 +19,8 @@ from sampan.engine.domains.caddy import Caddy
 from support.programs import program
 
 PEBBLE = "198.18.77.2"  # the visitor
+# Caddy 2.6 sometimes reads the account while another first order writes it, and retries after 60 s.
+_CERTIFICATE_WAIT_S = 90
 _QUICK = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"}
 _SLOW = {"PEBBLE_VA_SLEEPTIME": "4", "PEBBLE_WFE_NONCEREJECT": "0"}  # seconds, at most
 
@@ -113,7 +115,7 @@ class WebServer(Server):
                 return response[0] == status and text in response[1]
             return False
 
-        eventually(is_there)
+        eventually(is_there, _CERTIFICATE_WAIT_S)
 
     def describe(self, name):
         return next(
@@ -122,7 +124,10 @@ class WebServer(Server):
 
     def await_error(self, name, text):
         with suppress(AssertionError):
-            eventually(lambda: text in self.describe(name).get("Error", "") or time.sleep(0.1))
+            eventually(
+                lambda: text in self.describe(name).get("Error", "") or time.sleep(0.1),
+                _CERTIFICATE_WAIT_S,
+            )
             return
         error = self.describe(name)["Error"]
         assert text in error, error
@@ -135,6 +140,10 @@ class WebServer(Server):
     def count_orders(self):
         """Return how many certificates were ordered, from all authorities that have run."""
         return (self.home / "programs.log").read_text().count("Added order")
+
+    def count_accounts(self):
+        """Return how many accounts were registered, at all authorities that have run."""
+        return (self.home / "programs.log").read_text().count("accounts in memory")
 
     def find_caddy(self):
         return Caddy(self.home / "data/domains/caddy").find_pid()

@@ -140,6 +140,22 @@ def test_domains_added_seconds_apart_raise_no_alert_and_get_one_certificate_orde
     forget_sites(machine)
 
 
+@pytest.mark.parametrize("email", ["Ann+Sites@shop.test", ""])
+def test_concurrent_first_orders_register_one_account_that_later_orders_can_use(either, email):
+    names = [f"site{number}.test" for number in range(4)]
+    either.configure(email=email)
+    either.reload()
+    before = either.count_accounts()
+    run_site(either, "first", ",".join(names))
+    for name in names:
+        either.await_page(name, "first")
+    run_site(either, "later", "later.test")
+    either.await_page("later.test", "later")
+    assert either.count_accounts() == before + 1
+    either.configure()
+    either.reload()
+
+
 def test_project_domains_are_added_together_and_a_bad_one_is_not_retried_per_reload(either):
     def count_failures():
         log = either.home / "data/domains/caddy/run/certificates.log"

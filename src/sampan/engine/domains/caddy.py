@@ -4,6 +4,7 @@
         Caddyfile  own/           written by the engine; own/ has copies of custom certificates
         ways/  waiting.sock       the replicas (upstreams.py), and where requests wait (dispatch.py)
         reloading                 exists while a reload is prepared (reloads.py)
+        account.new/              exists while an ACME account is created (accounts.py)
         storage/                  Caddy's: certificates, accounts and its own CA
         run/                      Caddy's: its admin socket and its logs
 

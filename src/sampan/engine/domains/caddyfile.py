@@ -156,6 +156,11 @@ class CaddyProgram(Struct, frozen=True):
         """Return whether Caddy can find a request's client behind several trusted proxies."""
         return self.version >= (2, 8)
 
+    @property
+    def locks_account_registration(self) -> bool:
+        """Return whether concurrent first orders register only one ACME account."""
+        return self.version >= (2, 9)
+
 
 def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgram) -> str:
     """Return the Caddyfile: global options, the sites, and a 421 response for unknown hosts.

@@ -23,6 +23,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
+from sampan.engine.domains.accounts import create_missing_accounts
 from sampan.engine.domains.caddy import CANDIDATE_FILE, Caddy, CaddyCommandError
 from sampan.engine.domains.caddyfile import HOME, CaddyProgram, find_snippet_line, render_caddyfile
 from sampan.engine.domains.certificates import CertificateReader
@@ -197,7 +198,7 @@ class DomainProxy:
                 return
             backing_off = list_backing_off(orders, accepted, now)
             text = _render(accepted, backing_off, inputs)
-            self._load(text)
+            self._load(text, inputs)
             loaded = {
                 name: served.loaded[name] if name in backing_off else now for name in accepted
             }
@@ -208,8 +209,13 @@ class DomainProxy:
             write_atomic(self._file, msgspec.json.encode(served))
             self._served = served
 
-    def _load(self, text: str) -> None:
-        """Reload Caddy with this Caddyfile, or start Caddy if it isn't running."""
+    def _load(self, text: str, inputs: _ReconcileInputs) -> None:
+        """Reload Caddy with this Caddyfile, or start Caddy if it isn't running.
+
+        For an older Caddy, first stores the ACME accounts that are missing.
+        """
+        if not inputs.program.locks_account_registration:
+            create_missing_accounts(self.caddy.directory, inputs.settings)
         if self.pid:
             self.caddy.reload(text)
         else:
