@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 from contextlib import contextmanager
@@ -243,8 +244,10 @@ def test_an_atomic_deploy_rolls_back_and_that_is_never_reversed(shop):
     assert shop.read_versions() == "2 2 2"
     assert shop.read_history() == {1: "done", 2: "active", 3: "failed", 4: "done"}
     assert not shop.find_problem()
+    assert re.search("was rolled back .*by the engine", shop.engine.sampan("why", "api").stdout)
     shop.run("rollback")
     assert shop.read_versions() == "1 1 1"
+    assert re.search("was rolled back .*by root", shop.engine.sampan("why", "api").stdout)
 
 
 def test_an_atomic_deploy_is_retained_after_a_stop_first_cutover_until_down(shop):

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.causes import caused_by_client
+from sampan.engine.causes import ENGINE, caused_by, caused_by_client
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.deploys.actions import StepActions
@@ -234,7 +234,7 @@ class DeployService(ContainerOperation, kw_only=True):
     async def _admit_rollback(
         self, key: str, request: RollbackRequest, *, is_automatic: bool = False
     ) -> ChangeIntent:
-        """Plan a rollback and return its intent; an automatic one is owned by "the engine".
+        """Plan a rollback and return its intent, which is attributed to the current cause.
 
         Raises the errors of `RollbackPlanner.plan` and `ChangeAdmission.admit`.
         """
@@ -242,8 +242,6 @@ class DeployService(ContainerOperation, kw_only=True):
         intent, _ = await self.admission.admit(key, self.make_request(key, ROLLBACK, plan.target))
         record = replace(plan.record, IsAutomatic=is_automatic)
         entry = replace(intent.entry, Id=request.Id or intent.entry.Id, Rollback=record)
-        if is_automatic:
-            entry = replace(entry, Owner="the engine")
         return replace(intent, entry=entry, data=plan.data)
 
     async def _commit(self, intent: ChangeIntent) -> ChangeRun:
@@ -331,9 +329,9 @@ class DeployService(ContainerOperation, kw_only=True):
         if not (reason := explain_rollback_risk(entries)):
             try:
                 request = RollbackRequest(Hooks=hooks)
-                return await self._commit(
-                    await self._admit_rollback(key, request, is_automatic=True)
-                )
+                with caused_by(ENGINE):  # the client of the failed change didn't ask for this
+                    intent = await self._admit_rollback(key, request, is_automatic=True)
+                return await self._commit(intent)
             except (SampanError, OSError) as error:
                 reason = str(error)
         run.summary = f"{key} was not rolled back automatically: {reason}\n"
