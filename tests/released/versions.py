@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("594aa16", "7ede4515", "42acd119", "50a74116", "a7d1a0ca")  # the oldest first
+# The oldest comes first.
+RELEASES = ("594aa16", "7ede4515", "42acd119", "50a74116", "a7d1a0ca", "542946c5")
 
 
 def mark_older_as_slow(commits):

@@ -1,3 +1,3 @@
 """The current or upcoming release number, defined only here."""
 
-RELEASE = "0.3.0"
+RELEASE = "0.4.0"
