@@ -90,6 +90,9 @@ class Listing:
         selected = [self.columns[name] for name in self.fields]
         lines = [[str(heading) for heading, _ in selected]]
         lines += [[str(value(item)) for _, value in selected] for item in items]
+        return self._align(lines)
+
+    def _align(self, lines: Sequence[Sequence[str]]) -> str:
         return align_columns(lines)
 
     def _make_records(self, items: Iterable[object]) -> list[TemplateRow]:

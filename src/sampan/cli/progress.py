@@ -47,28 +47,38 @@ def format_progress(detail: dict[str, Any], columns: int, now_s: float) -> str:
 class ProgressScreen:
     """Lines by id, redrawn in place: the cursor rests below the last line."""
 
-    def __init__(self, out: TextIO, columns: int) -> None:
+    def __init__(self, out: TextIO, columns: int, rows: int) -> None:
         self._out = out
         self._columns = columns
-        self._rows: dict[str, int] = {}
+        self._max_height = rows - 1
+        self._lines: dict[str, list[str]] = {}  # wrapped, by id, while the cursor can reach them
+
+    def print_text(self, text: str) -> None:
+        """Print text that remains. Known ids get new lines below it."""
+        self._lines.clear()
+        self._out.write(text)
 
     def show(self, message: dict[str, Any]) -> None:
-        """Redraw the line of a progress message's id; print a new line if it has no id.
+        """Redraw the line of a progress message's id; print a new line if it has no id."""
+        from sampan.cli.line_width import wrap_words
 
-        A message without an id also forgets the earlier lines, so that known ids get new ones.
-        """
         item_id = message.get("id") or ""
-        detail = message.get("progressDetail") or {}
+        text = self._format_line(message, message.get("progressDetail") or {})
         if not item_id:
-            self._rows.clear()
-            self._out.write(self._format_line(message, detail) + "\n")
+            self.print_text(text + "\n")
             return
-        if item_id not in self._rows:
-            self._rows[item_id] = len(self._rows)
-            self._out.write("\n")
-        above = len(self._rows) - self._rows[item_id]
-        text = self._format_line(message, detail)
-        self._out.write(f"\033[{above}A\r\033[2K{text}\r\033[{above}B")
+        previous = self._list_lines()
+        self._lines[item_id] = wrap_words(text, self._columns - 1, "  ")
+        frame = f"\033[{len(previous)}A" if previous else ""
+        for row, line in enumerate(self._list_lines()):
+            is_unchanged = previous[row : row + 1] == [line]
+            frame += "\n" if is_unchanged else f"\r\033[2K{line}\n"
+        self._out.write(frame + "\033[J")
+        while len(self._list_lines()) > self._max_height:
+            del self._lines[next(iter(self._lines))]
+
+    def _list_lines(self) -> list[str]:
+        return [line for lines in self._lines.values() for line in lines]
 
     def _format_line(self, message: dict[str, Any], detail: dict[str, Any]) -> str:
         """Return `ID: STATUS PROGRESS`, without the parts that the message does not have."""
@@ -98,7 +108,8 @@ def show_progress(messages: Iterable[dict[str, Any]], out: TextIO | None) -> Non
     if out is not None and out.isatty():
         from sampan.cli.terminal import get_size
 
-        screen = ProgressScreen(out, get_size(out.fileno())[1] or 80)
+        rows, columns = get_size(out.fileno())
+        screen = ProgressScreen(out, columns or 80, rows or 24)
     for message in messages:
         if "error" in message or "errorDetail" in message:
             detail = message.get("errorDetail") or {}
@@ -106,7 +117,9 @@ def show_progress(messages: Iterable[dict[str, Any]], out: TextIO | None) -> Non
             raise Exit(int(detail.get("code") or 1), str(text))
         if out is None or message.get("aux") is not None:
             continue
-        if message.get("stream"):
+        if message.get("stream") and screen is not None:
+            screen.print_text(message["stream"])
+        elif message.get("stream"):
             out.write(message["stream"])
         elif "status" in message and screen is not None:
             screen.show(message)

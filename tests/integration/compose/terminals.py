@@ -7,9 +7,9 @@ import subprocess
 import time
 from contextlib import AbstractContextManager, suppress
 
+from support.screens import LOGIN
+
 WAIT_S = 60
-# The terminal is its own, and it hears interrupts: a shell's background jobs begin without them.
-LOGIN = ("env", "--default-signal=INT", "setsid", "--ctty")
 
 
 class Terminal(AbstractContextManager):

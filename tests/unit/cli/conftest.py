@@ -47,7 +47,7 @@ class Request(BaseHTTPRequestHandler):
             yield self.rfile.read(size := int(self.rfile.readline(), 16))
             self.rfile.readline()
 
-    def _reply(self, body, status, headers=(), hijack=None):
+    def _reply(self, body, status, headers=(), hijack=None, hold=None):
         if hijack:
             self.wfile.write(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
             hijack(self.connection)
@@ -55,9 +55,13 @@ class Request(BaseHTTPRequestHandler):
         kind = "text/plain" if isinstance(body, bytes) else "application/json"
         data = body if isinstance(body, bytes) else json.dumps(body).encode() + b"\n"
         fields = {"Content-Length": len(data), "Content-Type": kind, **dict(headers)}
+        if hold:  # the response continues until that event
+            fields["Content-Length"] += 1
         lines = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
         head = f"HTTP/1.1 {status} X\r\n{lines}\r\n".encode()
         self.wfile.write(head if self.command == "HEAD" else head + data)
+        if hold:
+            hold.wait(120)
 
 
 class FakeEngine(ThreadingUnixStreamServer):

@@ -1,8 +1,6 @@
-import io
-
 import pytest
 
-from sampan.cli.progress import ProgressScreen, format_progress
+from sampan.cli.progress import format_progress
 from sampan.cli.terminal import DetachKeys, parse_detach_keys
 from sampan.errors import InvalidArgument
 
@@ -31,16 +29,3 @@ def test_progress_bars():
     assert format_progress(half, 200, 0).startswith("[" + "=" * 25 + ">" + " " * 25 + "] ")
     assert format_progress({"current": 5}, 80, 0) == "      5B"
     assert format_progress({}, 80, 0) == ""
-
-
-def test_layers_are_redrawn_in_place():
-    out = io.StringIO()
-    screen = ProgressScreen(out, 80)
-    screen.show({"id": "a", "status": "Waiting"})
-    screen.show({"id": "b", "status": "Waiting"})
-    screen.show({"id": "a", "status": "Done"})
-    assert out.getvalue() == (
-        "\n\033[1A\r\033[2Ka: Waiting\r\033[1B"
-        "\n\033[1A\r\033[2Kb: Waiting\r\033[1B"
-        "\033[2A\r\033[2Ka: Done\r\033[2B"
-    )

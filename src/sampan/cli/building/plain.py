@@ -48,7 +48,7 @@ class PlainDisplay:
         """Print the queued progress lines that are due."""
         self._print_due_lines()
 
-    def finish(self) -> None:
+    def finish(self, _outcome: str = "") -> None:
         """Print all progress lines that are still queued."""
         for digest in list(self._queued):
             self._switch_to(digest)

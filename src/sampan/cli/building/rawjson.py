@@ -70,7 +70,7 @@ class RawJsonDisplay:
         """Do nothing: JSON progress has no timers to redraw."""
         return
 
-    def finish(self) -> None:
+    def finish(self, _outcome: str = "") -> None:
         """Do nothing: every update was written when it arrived."""
         return
 

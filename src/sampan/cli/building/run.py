@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     class Display(Protocol):
         def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None: ...
         def tick(self) -> None: ...
-        def finish(self) -> None: ...
+        def finish(self, outcome: str = "FINISHED", /) -> None: ...
 
 
 PROGRESS_MODES = ("auto", "plain", "tty", "rawjson", "quiet")
@@ -60,7 +60,7 @@ class SilentDisplay:
     def tick(self) -> None:
         return
 
-    def finish(self) -> None:
+    def finish(self, _outcome: str = "") -> None:
         return
 
 
@@ -193,12 +193,12 @@ def _solve_and_show(
     try:
         response = solve(context.client, request, resources, on_status=on_status, tick=display.tick)
     except CallFailed as error:
-        display.finish()
+        display.finish("FAILED")
         sys.stdout.flush()
         sys.stderr.write(summary.render_failure(trace, error.status))
         raise Exit(1, f"ERROR: failed to solve: {error.message}") from error
-    except BaseException:
-        display.finish()
+    except BaseException as error:
+        display.finish("CANCELED" if isinstance(error, KeyboardInterrupt) else "FAILED")
         raise
     display.finish()
     return response

@@ -9,8 +9,11 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
+from sampan.cli.fitted_tables import FittedListing, format_fitted_table
 from sampan.cli.human import format_date, format_next_run, format_size, parse_seconds
-from sampan.cli.output import LIST_FORMAT, Columns, Listing, align_columns
+from sampan.cli.line_width import fit_width
+from sampan.cli.output import LIST_FORMAT, Columns
+from sampan.cli.terminal import get_size
 from sampan.cli.type_hints import Any
 from sampan.client.errors import ConnectFailed
 from sampan.errors import SampanError
@@ -183,8 +186,11 @@ def _follow_job(context: Context, kind: str, body: dict[str, object]) -> Any:
             context.err("\r\x1b[K")
         progress_count = progress_count + 1 if "progress" in message else 0
         if progress_count:
-            if is_terminal or not progress_count % _PROGRESS_LINE_INTERVAL:
-                context.err(f"    {message['progress']}" + ("" if is_terminal else "\n"))
+            line = f"    {message['progress']}"
+            if is_terminal:  # only one row is erased, so the line must not wrap
+                context.err(fit_width(line, (get_size(2)[1] or 80) - 1).rstrip())
+            elif not progress_count % _PROGRESS_LINE_INTERVAL:
+                context.err(line + "\n")
         elif "text" in message:
             context.println(message["text"])
         elif "warning" in message:
@@ -230,7 +236,7 @@ def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
         saved = f"no: {source['LeftOut']}" if source["LeftOut"] else saved
         rows.append([source["Name"], size, saved, ", ".join(source["Users"])])
         rows += [[path, "", "no: excluded", ""] for path in source["Excluded"]]
-    context.out(align_columns(rows))
+    context.out(format_fitted_table(rows))
     if any(source["Lack"] for source in listing):
         raise Exit(1, "a backup would be incomplete")
 
@@ -269,7 +275,7 @@ def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
         columns["ChangedAt"] = ("CHANGED", lambda row: format_date(parse_seconds(row["Changed"])))
     else:
         columns["UsedBy"] = ("USED BY", lambda row: ", ".join(row["Users"]))
-    listing = Listing("*formatter.savedFileContext", columns, tuple(columns))
+    listing = FittedListing("*formatter.savedFileContext", columns, tuple(columns))
     context.out(listing.render(rows, flags.get_text("format")))
 
 
@@ -283,7 +289,7 @@ def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
         context.println(encode(report))
         return
     format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
-    listing = Listing("*formatter.backupContext", _BACKUP_COLUMNS, tuple(_BACKUP_COLUMNS))
+    listing = FittedListing("*formatter.backupContext", _BACKUP_COLUMNS, tuple(_BACKUP_COLUMNS))
     context.out(listing.render(report["Backups"], format_text))
     if report["Failure"]:
         context.err(f"The last backup failed: {report['Failure']}\n")

@@ -7,7 +7,8 @@ import sys
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.output import Columns, Listing
+from sampan.cli.fitted_tables import FittedListing
+from sampan.cli.output import Columns
 from sampan.cli.type_hints import Sequence
 from sampan.lib.text.flags import Flags
 
@@ -64,7 +65,7 @@ def run_hub(context: Context, _flags: Flags, args: list[str]) -> int:
 
 def _format_listing(columns: Columns, items: Sequence[object], format_text: str) -> str:
     """Format a listing as every other command prints it."""
-    return Listing("*hub.listContext", columns, tuple(columns)).render(items, format_text)
+    return FittedListing("*hub.listContext", columns, tuple(columns)).render(items, format_text)
 
 
 def _make_hub_command(entry: str, usage: str, *extra_args: object) -> Command:

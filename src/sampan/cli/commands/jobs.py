@@ -11,8 +11,9 @@ from sampan.cli.commands.containers.creation import create_container, make_creat
 from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
 from sampan.cli.commands.inspect import print_objects
 from sampan.cli.context import Context
+from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_age, format_date, format_next_run
-from sampan.cli.output import LIST_FORMAT, Listing
+from sampan.cli.output import LIST_FORMAT
 from sampan.cli.runflags.table import CONTAINER_FLAGS
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
@@ -110,7 +111,7 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     }
     job_filter = jobs.JobFilter(labels=flags.get_list("label"))
     job_infos = call_jobs(context.client, "List", job_filter, jobs.JobList).jobs
-    listing = Listing("*formatter.jobContext", columns, tuple(columns))
+    listing = FittedListing("*formatter.jobContext", columns, tuple(columns))
     context.out(
         listing.render(
             job_infos, "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
@@ -139,7 +140,7 @@ def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
     }
     query = jobs.RunQuery(names[0], flags.get_int("limit"), flags.get_text("before"))
     page = call_jobs(context.client, "ListRuns", query, jobs.RunPage)
-    listing = Listing("*formatter.runContext", columns | ages, tuple(columns))
+    listing = FittedListing("*formatter.runContext", columns | ages, tuple(columns))
     context.out(listing.render(page.runs, flags.get_text("format")))
     if page.cursor_stale:
         context.err("That run is no longer retained; showing the newest runs.\n")

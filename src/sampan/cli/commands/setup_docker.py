@@ -9,6 +9,8 @@ from pathlib import Path
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.human import format_size
+from sampan.cli.line_width import fit_width
+from sampan.cli.terminal import get_size
 from sampan.cli.type_hints import Callable
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
@@ -55,9 +57,9 @@ class CopyProgress:
     def begin(self, label: str, total: int) -> Callable[[int], None]:
         """Start the progress of copying `total` bytes; return a function that adds bytes.
 
-        Without a terminal, only the label is printed. A bar is redrawn at most ten times a second.
+        The label is printed. On a terminal, a bar below it is redrawn up to ten times a second.
         """
-        self.print_line(label) if not self._is_terminal else self.end()
+        self.print_line(label)
         done_bytes = 0
         drawn_s = 0.0
 
@@ -70,7 +72,8 @@ class CopyProgress:
                 self._is_bar_open = True
                 filled = min(done_bytes * BAR_WIDTH // max(total, 1), BAR_WIDTH)
                 bar = "=" * filled + " " * (BAR_WIDTH - filled)
-                self._context.out(f"\r\033[K[{bar}] {format_size(done_bytes)} {label}")
+                line = f"[{bar}] {format_size(done_bytes)}"
+                self._context.out("\r" + fit_width(line, (get_size(1)[1] or 80) - 1))
                 sys.stdout.flush()
 
         return advance

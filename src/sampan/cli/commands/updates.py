@@ -2,7 +2,8 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.output import LIST_FORMAT, Columns, Listing, render_document
+from sampan.cli.fitted_tables import FittedListing
+from sampan.cli.output import LIST_FORMAT, Columns, render_document
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.extensions.features import AUTO_UPDATES, DATA_ROLLBACK
 
@@ -18,7 +19,7 @@ _COLUMNS: Columns = {
 def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """List the containers with automatic updates. Raises EngineTooOld if unsupported."""
     context.client.require(AUTO_UPDATES, "updates")
-    listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
+    listing = FittedListing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
     format_text = "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
     context.out(listing.render(context.client.get("/sampan/updates"), format_text))
 

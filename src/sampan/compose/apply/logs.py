@@ -8,6 +8,7 @@ lines. It buffers stdout and stderr separately, and yields an unterminated last 
 """
 
 import itertools
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from threading import Lock
 from typing import TextIO
@@ -25,11 +26,14 @@ BRIGHT_COLOURS = tuple(f"\033[{code};1m" for code in (36, 33, 32, 35, 34))
 
 
 class LogPrinter:
-    """Thread-safe printer that prefixes each line with its container's name."""
+    """Thread-safe printer that prefixes each line with its container's name.
+
+    Without `out`, it uses the current standard streams, which a live display replaces.
+    """
 
     def __init__(
         self,
-        out: TextIO,
+        out: TextIO | None = None,
         errors: TextIO | None = None,
         *,
         coloured: bool = False,
@@ -61,7 +65,7 @@ class LogPrinter:
     def print_line(self, name: str, text: str, *, error: bool = False) -> None:
         """Print a line of a container; `error` says that it is from its standard error."""
         self.register([name])
-        out = self._errors if error else self._out
+        out = (self._errors or sys.stderr) if error else (self._out or sys.stdout)
         with self._lock:
             out.write(self._format_prefix(name) + text + "\n")
             out.flush()
@@ -70,8 +74,9 @@ class LogPrinter:
         """Print "NAME TEXT" to `out`, without a prefix; in colour mode, erase the line first."""
         with self._lock:
             erase = ERASE_LINE if self._coloured else ""
-            self._out.write(f"{erase}{name} {text}\n")
-            self._out.flush()
+            out = self._out or sys.stdout
+            out.write(f"{erase}{name} {text}\n")
+            out.flush()
 
     def _format_prefix(self, name: str) -> str:
         """Return the padded "NAME  | " prefix, coloured if enabled; "" if prefixes are disabled."""

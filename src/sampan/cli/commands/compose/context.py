@@ -31,6 +31,7 @@ PARALLEL_VARIABLE = "COMPOSE_PARALLEL_LIMIT"
 ALWAYS = "always"
 NEVER = "never"
 TRUE_VALUES = frozenset({"1", "t", "true", "y", "yes", "on"})
+_LEVEL_COLOURS = {"warning": "\033[33m", "debug": "\033[37m"}
 
 
 class ComposeContext:
@@ -44,6 +45,7 @@ class ComposeContext:
         self.err = cli.err
         self._projects: dict[tuple[tuple[str, ...], bool, bool], Project] = {}
         self._warnings: list[str] = []
+        self._started_s = time.monotonic()
 
     @cached_property
     def api(self) -> EngineApi:
@@ -172,7 +174,7 @@ class ComposeContext:
         limit = self.flags.get_int("parallel")
         if not self.flags.is_set("parallel"):
             text = self.variables.get(PARALLEL_VARIABLE, "")
-            if text and not text.lstrip("-").isdecimal():
+            if text and not (text[1:] if text[0] in "+-" else text).isdecimal():
                 raise Exit(1, f'{PARALLEL_VARIABLE} must be an integer (found: "{text}")')
             limit = int(text or -1)
         return max(limit, 0)
@@ -198,12 +200,16 @@ class ComposeContext:
 
         COMPOSE_STATUS_STDOUT selects stdout. Raises Exit for an unknown progress mode.
         """
-        from sampan.cli.commands.compose.display import make_display
+        from sampan.cli.commands.compose.display import make_line_display
 
         use_stdout = self.environment.get("COMPOSE_STATUS_STDOUT", "").lower() in TRUE_VALUES
         out = sys.stdout if use_stdout else sys.stderr
-        coloured = self.should_use_colour(out.fileno())
-        return make_display(self.progress, title, out, coloured=coloured)
+        is_live = self.progress == "tty" or (self.progress in {"auto", ""} and out.isatty())
+        if is_live and self.should_use_colour(out.fileno()):
+            from sampan.cli.commands.compose.terminal_display import TerminalProgress
+
+            return TerminalProgress(out, title)
+        return make_line_display(self.progress, out)
 
     @property
     def progress(self) -> str:
@@ -225,7 +231,16 @@ class ComposeContext:
             self._log("debug", text)
 
     def _log(self, level: str, text: str) -> None:
-        """Write a `time="..." level=... msg="..."` line to stderr, with the time in UTC."""
+        """Write a log line to stderr, as Docker Compose does.
+
+        A terminal gets `WARN[SECONDS] text`, and a pipe `time="..." level=... msg="..."` in UTC.
+        """
+        if sys.stderr.isatty():
+            label = level[:4].upper()
+            if self.should_use_colour(sys.stderr.fileno()):
+                label = f"{_LEVEL_COLOURS[level]}{label}\033[0m"
+            self.cli.err(f"{label}[{int(time.monotonic() - self._started_s):04d}] {text}\n")
+            return
         timestamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         quoted = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
         self.cli.err(f'time="{timestamp}" level={level} msg="{quoted}"\n')

@@ -7,7 +7,6 @@ containers gracefully, and the second kills them.
 """
 
 import signal
-import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
@@ -69,7 +68,7 @@ class AttachedUp:
         )
         coloured = context.should_use_colour(1) and not flags.get_bool("no-color")
         prefixed = not flags.get_bool("no-log-prefix")
-        self._printer = LogPrinter(sys.stdout, sys.stderr, coloured=coloured, prefixed=prefixed)
+        self._printer = LogPrinter(coloured=coloured, prefixed=prefixed)
         self._monitor = ProjectMonitor(context.api, project.name)
         self._running: dict[str, str] = {}  # running watched containers: ID -> service
         self._readers: dict[str, OutputThread] = {}

@@ -9,6 +9,7 @@ from sampan.cli.command import Command
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.human import format_size, shorten_id
 from sampan.cli.output import Listing
+from sampan.cli.terminal import get_size
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag
 from sampan.lib.units import format_binary_size
@@ -187,6 +188,7 @@ def _print_live(context: Context, names: list[str], listing: Listing, flags: Fla
     format_text = flags.get_text("format") or context.config.get_string("statsFormat")
     readings: dict[str, StatsReading] = {}
     deadline = time.monotonic() + FIRST_SAMPLE_TIMEOUT_S
+    scroll = "\n" * get_size(1)[0]  # moves earlier warnings into the scrollback
     while True:
         current = names or _list_container_ids(context, include_stopped=flags.get_bool("all"))
         for name in [name for name in current if name not in readings]:
@@ -197,7 +199,8 @@ def _print_live(context: Context, names: list[str], listing: Listing, flags: Fla
                 raise reading.failure
         waiting = any(row.sample is None and not row.is_done for row in rows)
         if not (waiting and time.monotonic() < deadline):
-            context.out(CLEAR_SCREEN + listing.render(rows, format_text))
+            context.out(scroll + CLEAR_SCREEN + listing.render(rows, format_text))
+            scroll = ""
             sys.stdout.flush()
         if names and all(row.is_done for row in rows):
             return 0

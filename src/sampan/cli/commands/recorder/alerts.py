@@ -5,7 +5,8 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.recorder.status import call_recorder
 from sampan.cli.context import Context
-from sampan.cli.output import LIST_FORMAT, Columns, Listing
+from sampan.cli.fitted_tables import FittedListing
+from sampan.cli.output import LIST_FORMAT, Columns
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder.formatting import EMAIL_URL_EXAMPLE
 
@@ -47,7 +48,7 @@ def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """List the alert receivers with their queued messages and last error; --quiet prints IDs."""
-    listing = Listing("*formatter.alertContext", _COLUMNS, tuple(_COLUMNS))
+    listing = FittedListing("*formatter.alertContext", _COLUMNS, tuple(_COLUMNS))
     format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
     context.out(listing.render(call_recorder(context, "GET", "alerts", []), format_text))
 

@@ -39,7 +39,8 @@ class ServiceProgressDisplay:
         self._last_texts: dict[str, str] = {}
         self._screen: ProgressScreen | None = None
         if out is not None and out.isatty():
-            self._screen = ProgressScreen(out, get_size(out.fileno())[1] or 80)
+            rows, columns = get_size(out.fileno())
+            self._screen = ProgressScreen(out, columns or 80, rows or 24)
 
     def show_row(self, name: str, text: str, *, step: int = 0, tty_only: bool = False) -> None:
         """Show a row if it has changed; `step` draws a bar, and `tty_only` needs a terminal."""

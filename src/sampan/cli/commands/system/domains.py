@@ -5,7 +5,8 @@ import sys
 from sampan.cli.bcrypt import hash_password
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.output import LIST_FORMAT, Listing
+from sampan.cli.fitted_tables import FittedListing
+from sampan.cli.output import LIST_FORMAT
 from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
@@ -51,7 +52,7 @@ def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
     --quiet prints only the names. Raises EngineTooOld if the engine does not support domains.
     """
     context.client.require(features.DOMAINS, "domains")
-    listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
+    listing = FittedListing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
     rows = context.client.get("/sampan/domains")
     if flags.get_bool("quiet"):
         context.out(listing.render([row for row in rows if row["Name"]], "{{.Name}}"))

@@ -3,7 +3,8 @@
 from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.output import LIST_FORMAT, Listing
+from sampan.cli.fitted_tables import FittedListing
+from sampan.cli.output import LIST_FORMAT
 from sampan.cli.type_hints import Any
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
@@ -34,7 +35,7 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """List the restricted sockets; --quiet prints names. Raises EngineTooOld if unsupported."""
     context.client.require(RESTRICTED_SOCKETS, "socket ls")
     format_text = "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
-    listing = Listing("*formatter.socketContext", _COLUMNS, tuple(_COLUMNS))
+    listing = FittedListing("*formatter.socketContext", _COLUMNS, tuple(_COLUMNS))
     context.out(listing.render(context.client.get(_SOCKETS_PATH), format_text))
 
 

@@ -5,8 +5,9 @@ import sys
 from sampan.cli.archive import open_input, read_chunks, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
+from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_date, parse_seconds
-from sampan.cli.output import LIST_FORMAT, Columns, Listing
+from sampan.cli.output import LIST_FORMAT, Columns
 from sampan.cli.progress import show_progress
 from sampan.cli.type_hints import Any, Iterator
 from sampan.client.exchange import quote
@@ -69,7 +70,9 @@ def run_snapshot(context: Context, flags: Flags, args: list[str]) -> int:
         context.println(name)
     elif flags.get_bool("list"):
         snapshots = context.client.post(f"{path}/list", [("all", "1")])
-        listing = Listing("*formatter.snapshotContext", _SNAPSHOT_COLUMNS, tuple(_SNAPSHOT_COLUMNS))
+        listing = FittedListing(
+            "*formatter.snapshotContext", _SNAPSHOT_COLUMNS, tuple(_SNAPSHOT_COLUMNS)
+        )
         context.out(listing.render(snapshots, flags.get_text("format")))
     else:
         return _run_copy_operation(

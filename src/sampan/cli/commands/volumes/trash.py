@@ -2,8 +2,9 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
+from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_age, format_date, parse_seconds
-from sampan.cli.output import LIST_FORMAT, Listing
+from sampan.cli.output import LIST_FORMAT
 from sampan.cli.type_hints import Any
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
@@ -68,7 +69,7 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
         "Size": ("SIZE", lambda item: format_human_size(item["Size"], digits=3)),
     }
     format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
-    listing = Listing(
+    listing = FittedListing(
         "*formatter.trashContext", columns, ("ID", "Type", "Name", "RemovedAt", "Size")
     )
     context.out(listing.render(call_trash_api(context, "/trash")["Items"], format_text))

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import ComposeSubcommand
+from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_date, shorten_id
-from sampan.cli.output import Columns, Listing
+from sampan.cli.output import Columns
 from sampan.compose.api import Json
 from sampan.compose.apply.changes import ProjectChanges
 from sampan.compose.apply.rollback import group_by_service
@@ -102,7 +103,7 @@ def run_compose_history(context: ComposeContext, flags: Flags, names: list[str])
                 context.println(encode(release))
         return
     rows = [row for release in reversed(releases) for row in _list_rows(release, names)]
-    listing = Listing("*formatter.changeContext", _COLUMNS, tuple(_COLUMNS))
+    listing = FittedListing("*formatter.changeContext", _COLUMNS, tuple(_COLUMNS))
     context.cli.out(listing.render(rows, flags.get_text("format")))
 
 
