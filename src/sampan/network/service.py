@@ -135,6 +135,11 @@ class NodeNetworking:
                 log.warning(fields("network.no_way_out", reason=problem))
         return open_parts(self._settings, self._table, self._names, self._call, self._rootless)
 
+    @property
+    def has_mesh_ports(self) -> bool:
+        """Return whether the routing mesh publishes a service's port on this node."""
+        return self._started and self._parts.mesh.has_ports
+
     async def close(self, *, remove: bool = False) -> None:
         """Stop DNS, relays and the thread. Bridges and rules keep working unless `remove`."""
         if self._rootless:

@@ -24,6 +24,7 @@ PROJECT_FILES = "project-files"  # GET /sampan/files
 READY_PROGRESS = "ready-progress"  # `progress` of a container's `ready`
 RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
+STACK_CHECK = "stack-check"  # POST /sampan/services/check
 STORED_RESTORES = "stored-restores"  # a restore outlives its client; restore --abort
 TRASH_REPLACE = "trash-replace"
 UPDATE_PREVIEW = "update-forecast"  # a container's `forecast`, and a project's `updating`
@@ -55,6 +56,7 @@ FEATURES = (
     PROJECT_FILES,
     READY_PROGRESS,
     STORED_RESTORES,
+    STACK_CHECK,
 )
 
 

@@ -185,15 +185,15 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
         (CONTAINER,), (), normalize_login, LOGIN_SYNTAX, restricts_access=True
     ),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), BOOLEAN_VALUES),
-    BACKUP: KnownLabel((CONTAINER, VOLUME), BOOLEAN_VALUES),
+    BACKUP: KnownLabel((CONTAINER, TASK, VOLUME), BOOLEAN_VALUES),
     BACKUP_DUMP: KnownLabel(
-        (CONTAINER,),
+        (CONTAINER, TASK),
         ("postgres", "mysql", "mariadb", "mongodb"),
         _check_dump,
         "sqlite:FILE, or a command",
     ),
     BACKUP_EXCLUDE: KnownLabel(
-        (CONTAINER,), (), _normalize_paths, "comma-separated absolute paths"
+        (CONTAINER, TASK), (), _normalize_paths, "comma-separated absolute paths"
     ),
     BACKUP_TEST: KnownLabel((CONTAINER,), BOOLEAN_VALUES),
     BACKUP_RESTORE_TEST: KnownLabel((CONTAINER, VOLUME, NETWORK), normalize=str),
