@@ -117,3 +117,9 @@ def test_naming_a_service_enables_its_profile_in_every_subcommand(project):
     project.run("wait", "admin", status=137)
     project.run("rm", "-f", "admin")
     assert list_states(project) == {}
+
+
+def test_wait_reports_a_failure_whatever_the_names_of_the_services(project):
+    project.define(a="command: 'true'", tests="command: sh -c 'exit 3'", z="command: 'true'")
+    project.run("up", "-d")
+    assert project.run("wait", "a", "tests", "z", status=3).stdout.count("exited with") == 3

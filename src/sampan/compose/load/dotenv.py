@@ -14,9 +14,11 @@ from collections.abc import Mapping
 
 from sampan.compose.load.template import (
     BadInterpolation,
+    ExpansionTooLarge,
     Lookup,
     MessageCallback,
     RequiredVariableMissing,
+    limit_expansion,
     substitute,
 )
 from sampan.errors import InvalidArgument
@@ -62,7 +64,7 @@ def parse_env_file(
             _parse_raw(text, values, lookup)
         else:
             _Parser(text, values, lookup, on_unset).parse()
-    except (BadLine, BadInterpolation, RequiredVariableMissing) as error:
+    except (BadLine, BadInterpolation, ExpansionTooLarge, RequiredVariableMissing) as error:
         raise InvalidArgument(f"failed to read {file}: {error.message}") from error
 
 
@@ -93,6 +95,7 @@ class _Parser:
         self._position = 0
         self._values = values
         self._lookup = lookup
+        self._expand = limit_expansion(self._look_up)
         self._on_unset = on_unset
 
     @property
@@ -153,7 +156,7 @@ class _Parser:
         quote = self._text[self._position : self._position + 1]
         if quote not in _QUOTED:
             value = self._consume(_REST_OF_LINE).split(" #", 1)[0].rstrip()
-            return substitute(value, self._look_up, self._on_unset)
+            return substitute(value, self._expand, self._on_unset)
         quoted = self._consume(_QUOTED[quote])
         if not quoted:
             raise BadLine(
@@ -162,7 +165,7 @@ class _Parser:
         value = _ESCAPED_CHAR.sub(lambda pair: quote if pair[1] == quote else pair[0], quoted[1:-1])
         if quote == "'":
             return value
-        return substitute(_ESCAPE.sub(_unescape, value), self._look_up, self._on_unset)
+        return substitute(_ESCAPE.sub(_unescape, value), self._expand, self._on_unset)
 
 
 def _unescape(match: re.Match[str]) -> str:

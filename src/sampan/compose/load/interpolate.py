@@ -11,6 +11,7 @@ from sampan.compose.load.errors import BadKey, KeyPath, join_path
 from sampan.compose.load.rules import PathRules, list_children
 from sampan.compose.load.template import (
     BadInterpolation,
+    ExpansionTooLarge,
     Lookup,
     MessageCallback,
     RequiredVariableMissing,
@@ -83,7 +84,7 @@ def interpolate(tree: Any, lookup: Lookup, warn: MessageCallback, path: KeyPath 
             f"You may need to escape any $ with another $.\n{error.text}",
             omit_path=True,
         ) from error
-    except RequiredVariableMissing as error:
+    except (ExpansionTooLarge, RequiredVariableMissing) as error:
         problem = f"error while interpolating {join_path(path)}: {error.message}"
         raise BadKey(path, problem, omit_path=True) from error
     return _cast(text, path, warn)

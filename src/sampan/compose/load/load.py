@@ -34,7 +34,7 @@ from sampan.compose.load.selection import (
     enable_services,
     select_services,
 )
-from sampan.compose.load.template import substitute
+from sampan.compose.load.template import limit_expansion, substitute
 from sampan.compose.load.trees import LoadDiagnostics, TreeLoader, TreeOptions
 from sampan.compose.model.label_checks import list_label_warnings
 from sampan.compose.model.model import (
@@ -206,7 +206,7 @@ def _choose_name(options: LoadOptions, project_files: ProjectFiles, loader: Tree
         except BadSyntax:
             break  # reported later, when the file is fully loaded
     if options.interpolate:
-        project_name = substitute(project_name, project_files.environment.get)
+        project_name = substitute(project_name, limit_expansion(project_files.environment.get))
     return normalise_project_name(project_name or project_files.directory.name)
 
 

@@ -17,6 +17,7 @@ MessageCallback = Callable[[str], None]
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
 _OPERATORS = (":-", ":?", ":+", "-", "?", "+")
 MAX_DEPTH = 50
+MAX_EXPANSION_BYTES = 32 << 20
 
 
 def format_unset_warning(name: str) -> str:
@@ -34,6 +35,33 @@ class RequiredVariableMissing(InvalidArgument):
         suffix = f": {reason}" if reason else ""
         super().__init__(f"required variable {name} is missing a value{suffix}")
         self.name = name
+
+
+class ExpansionTooLarge(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            f"variables expand to more than {MAX_EXPANSION_BYTES >> 20} MB in one file, at ${name}"
+        )
+
+
+def count_bytes(text: str) -> int:
+    """Return the text's size in UTF-8."""
+    return len(text) if text.isascii() else len(text.encode(errors="replace"))
+
+
+def limit_expansion(lookup: Lookup) -> Lookup:
+    """Return a lookup for one file, which raises ExpansionTooLarge past the size limit."""
+    total_bytes = 0
+
+    def look_up(name: str) -> str | None:
+        nonlocal total_bytes
+        value = lookup(name)
+        total_bytes += count_bytes(value or "")
+        if total_bytes > MAX_EXPANSION_BYTES:
+            raise ExpansionTooLarge(name)
+        return value
+
+    return look_up
 
 
 class VariableReference(LightRecord, frozen=True):

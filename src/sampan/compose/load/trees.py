@@ -21,6 +21,7 @@ from sampan.compose.load.include import IncludeEntry, apply_include
 from sampan.compose.load.interpolate import interpolate
 from sampan.compose.load.merge import drop_redefined, merge
 from sampan.compose.load.paths import PathResolver
+from sampan.compose.load.template import limit_expansion
 from sampan.compose.load.text import decode_yaml_text
 from sampan.compose.load.yamltree import YamlDocument, read_documents
 from sampan.errors import InvalidArgument
@@ -177,7 +178,7 @@ class TreeLoader:
         if not isinstance(tree, dict):
             raise BadKey((), f"{document.file}: top-level object must be a mapping", omit_path=True)
         if self._options.interpolate:
-            tree = interpolate(tree, environment.get, self._diagnostics.warn)
+            tree = interpolate(tree, limit_expansion(environment.get), self._diagnostics.warn)
         else:
             tree = copy.deepcopy(tree)
         # Merging drops duplicates.

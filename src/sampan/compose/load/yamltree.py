@@ -24,6 +24,7 @@ from yaml.reader import Reader
 from yaml.scanner import Scanner
 
 from sampan.compose.load.errors import BadSyntax, KeyPath, join_path
+from sampan.compose.load.template import MAX_EXPANSION_BYTES, count_bytes
 
 MAX_NODES = 500_000
 MAX_DEPTH = 200
@@ -105,7 +106,7 @@ class YamlDocument:
 
 
 def read_documents(text: str, file: str) -> Iterator[YamlDocument]:
-    """Yield the documents of `text`. Raises BadSyntax, also above MAX_NODES expanded nodes."""
+    """Yield the documents of `text`. Raises BadSyntax, also if aliases expand too far."""
     try:
         try:
             nodes = list(_read_nodes(_UntaggedComposer(text)))
@@ -121,12 +122,17 @@ def read_documents(text: str, file: str) -> Iterator[YamlDocument]:
         ) from error
     except yaml.YAMLError as error:
         raise BadSyntax(file, 1, str(error).splitlines()[0]) from error
-    sizes: dict[int, int] = {}
-    total = 0
+    sizes: dict[int, tuple[int, int]] = {}
+    total_nodes = 0
+    total_bytes = 0
     for node in nodes:
-        total += _count_nodes(node, sizes, 0)
-        if total > MAX_NODES:
-            raise BadSyntax(file, node.start_mark.line + 1, "document contains excessive aliasing")
+        node_count, size_bytes = _measure_expanded(node, sizes, 0)
+        total_nodes += node_count
+        total_bytes += size_bytes
+        if total_nodes > MAX_NODES or total_bytes > MAX_EXPANSION_BYTES:
+            limits = f"the limits are {MAX_NODES:,} values and {MAX_EXPANSION_BYTES >> 20} MB"
+            problem = f"document contains excessive aliasing: {limits}"
+            raise BadSyntax(file, node.start_mark.line + 1, problem)
         document = YamlDocument(file)
         builder = _Builder(document)
         tree = builder.build(node, ())
@@ -144,18 +150,29 @@ def _read_nodes(parser: Any) -> Iterator[Any]:
             parser.dispose()
 
 
-def _count_nodes(node: Any, sizes: dict[int, int], depth: int) -> int:
-    """Return how many values the node has once its aliases are expanded, without expanding them.
+def _measure_expanded(node: Any, sizes: dict[int, tuple[int, int]], depth: int) -> tuple[int, int]:
+    """Return the node's values and bytes once its aliases are expanded, without expanding them.
 
-    `sizes` collects the counts by node id. Cycles and too deep nesting are left to `_Builder`.
+    `sizes` collects the results by node id. Cycles and too deep nesting are left to `_Builder`.
     """
-    if isinstance(node, yaml.ScalarNode) or node.tag == "!reset" or depth > 2 * MAX_DEPTH:
-        return 1
+    if node.tag == "!reset" or depth > 2 * MAX_DEPTH:
+        return 1, 0
+    if isinstance(node, yaml.ScalarNode):
+        return 1, count_bytes(node.value)
     if id(node) not in sizes:
-        sizes[id(node)] = size = 1
+        sizes[id(node)] = (1, 0)
+        node_count = 1
+        size_bytes = 0
         for item in node.value:
-            size += _count_nodes(item[1] if isinstance(item, tuple) else item, sizes, depth + 1)
-        sizes[id(node)] = min(size, MAX_NODES + 1)
+            key, child = item if isinstance(item, tuple) else (None, item)
+            child_count, child_bytes = _measure_expanded(child, sizes, depth + 1)
+            node_count += child_count
+            size_bytes += child_bytes
+            if isinstance(key, yaml.ScalarNode):
+                size_bytes += count_bytes(key.value)
+            if node_count > MAX_NODES or size_bytes > MAX_EXPANSION_BYTES:
+                break
+        sizes[id(node)] = (node_count, size_bytes)
     return sizes[id(node)]
 
 

@@ -56,6 +56,11 @@ def plan_resources(
             actions += _plan_resource(
                 Subject.VOLUME, key, volume.name, existing, hash_volume(volume)
             )
+        elif existing.labels.get(CONFIG_HASH) not in {None, hash_volume(volume)}:
+            warnings.append(
+                f'volume "{volume.name}" does not match its definition in the Compose file, and '
+                "keeps its previous settings: `up -y` recreates it, without the data that it stores"
+            )
     return ResourcePlan(tuple(actions), tuple(warnings))
 
 

@@ -136,6 +136,7 @@ def test_a_missing_mount_recreates_and_a_changed_volume_is_replaced_on_demand_on
     assert reason(plan, ActionKind.RECREATE) == "volume v isn't mounted"
     observed = observed_of(container_of(web, volumes=frozenset({"p_v"})), volumes=volumes)
     assert up(project, observed).changes == ()
+    assert "`up -y` recreates it" in up(project, observed).warnings[0]
     assert "recreate p_v" in steps(up(project, observed, recreate_volumes=True))
 
 

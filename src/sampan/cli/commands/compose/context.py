@@ -44,7 +44,7 @@ class ComposeContext:
         self.println = cli.println
         self.err = cli.err
         self._projects: dict[tuple[tuple[str, ...], bool, bool], Project] = {}
-        self._warnings: list[str] = []
+        self._warnings: set[str] = set()
         self._started_s = time.monotonic()
 
     @cached_property
@@ -219,10 +219,10 @@ class ComposeContext:
     def warn(self, text: str) -> None:
         """Print a warning to stderr in Docker Compose's log format.
 
-        Skips a text with which an earlier warning ends.
+        Skips a repeated warning. The engine repeats some, without the prefix `service "NAME": `.
         """
-        if not any(warning.endswith(text) for warning in self._warnings):  # the engine repeats some
-            self._warnings.append(text)
+        if text not in self._warnings:
+            self._warnings |= {text, text.partition(": ")[2]}
             self._log("warning", text)
 
     def debug(self, text: str) -> None:

@@ -210,18 +210,23 @@ def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) ->
 
 
 def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    """Wait for the services' containers, and return the exit status of the last one listed.
+    """Wait for the services' containers, and return the status of the last one to fail, or 0.
 
-    Prints each exit status once all have exited. --down-project runs `down` afterwards. Raises Exit
+    Prints each exit status at once. --down-project runs `down` afterwards. Raises Exit
     if there are no containers.
     """
     containers = list_service_containers(context, names)
     if not containers:
         raise Exit(1, f'no containers for project "{context.get_project_name()}"')
-    codes = gather([partial(context.api.wait_container, container.id) for container in containers])
-    for container, code in zip(containers, codes, strict=True):
-        context.println(f'container "{container.id}" exited with status code {code}')
-    status = codes[-1]
+    failures = []
+
+    def wait(container_id: str) -> None:
+        if code := context.api.wait_container(container_id):
+            failures.append(code)
+        context.println(f'container "{container_id}" exited with status code {code}')
+
+    gather([partial(wait, container.id) for container in containers])
+    status = failures[-1] if failures else 0
     if flags.get_bool("down-project"):
         from sampan.cli.commands.compose.down import DOWN
 
