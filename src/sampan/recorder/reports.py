@@ -170,7 +170,9 @@ def _advise_on_backups(backups: BackupStatus | None) -> list[Advice]:
     if not backups.has_repository:
         text = "No backup is set up" + (summary and f". Data at risk: {summary}")
         return [Advice(text, "sampan backup --to DIRECTORY")]
-    return [Advice(f"No backup has {summary}", "sampan backup --dry-run")] if unsaved else []
+    is_only_new = all(source.is_new for source in unsaved)
+    command = "sampan backup" if is_only_new else "sampan backup --dry-run"
+    return [Advice(f"No backup has {summary}", command)] if unsaved else []
 
 
 async def _advise_on_alerts(recorder: Recorder) -> list[Advice]:

@@ -106,3 +106,17 @@ def test_a_missing_saved_compose_file_gives_advice_and_its_backup_is_retained(en
     engine.sampan("backup", "--keep", "last=1")
     assert len(list_backups(engine)) == 2
     await_status(engine, f"{shop}/compose.yaml no longer exists")
+
+
+def test_a_project_that_returns_after_down_only_needs_the_next_backup(engine, tmp_path):
+    shop = tmp_path / "shop"
+    write_files(shop, {".env": "A=1"})
+    compose = write_project(shop, {"db": {"image": BUSYBOX, "command": "true"}})
+    for command in ("create", "down"):
+        engine.sampan(*compose, command)
+        engine.sampan("backup")
+    engine.sampan(*compose, "create")
+    await_status(engine, "No backup has")
+    status = engine.sampan("status", check=False).stdout
+    assert "no longer exists" not in status
+    assert "sampan backup --" not in status

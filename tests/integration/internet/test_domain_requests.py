@@ -156,6 +156,16 @@ def test_concurrent_first_orders_register_one_account_that_later_orders_can_use(
     either.reload()
 
 
+def test_a_rejected_email_address_is_not_used_after_its_removal(either):
+    either.configure(email="two..dots@shop.test")
+    either.reload()
+    run_site(either, "web", "rejected.test")
+    eventually(lambda: "contact" in either.sampan("domains").stdout.lower())
+    either.configure()
+    either.reload()
+    either.await_page("rejected.test", "web")
+
+
 def test_project_domains_are_added_together_and_a_bad_one_is_not_retried_per_reload(either):
     def count_failures():
         log = either.home / "data/domains/caddy/run/certificates.log"

@@ -38,6 +38,11 @@ class Site:
         monkeypatch.setattr(checker, "probe_container", self.ask_container)
         monkeypatch.setattr(replicas, "probe_container", self.ask_container)
         monkeypatch.setattr(replicas, "list_checked_routes", lambda _: [self.route])
+        self.connections = set()
+        monkeypatch.setattr(checker, "list_answered_connections", self.list_connections)
+
+    async def list_connections(self, *_):
+        return self.connections
 
     async def ask_proxy(self, *_):
         return SiteProbeResult(self.statuses[next(self.turns)])
@@ -112,3 +117,12 @@ async def test_over_budget_caddy_is_probed_only_after_a_failure_or_five_minutes(
     site.statuses["web-1"] = 500
     assert await look() == make_failure("GET / answers with status 500")
     assert handshakes_s == [30, 330, 390]
+
+
+async def test_only_a_connection_that_stays_open_outweighs_the_errors_of_crawlers(monkeypatch):
+    site = Site(monkeypatch, {"mqtt-1": 502})
+    for number in range(5):
+        site.connections = {number}  # an error response that is being sent
+        verdict = await site.look(ERROR)
+    assert verdict.state is SiteState.FAILING
+    assert [await site.look(visits) for visits in (NOBODY, ERROR, ERROR)] == [HEALTHY] * 3

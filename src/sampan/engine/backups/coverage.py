@@ -1,7 +1,7 @@
 """Report where the engine's data is, and how well the backups cover it, without calling restic."""
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,6 +11,7 @@ from sampan.engine.backups.project_files import list_compose_files
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.backups.sources import (
     REASON_EXCLUDED,
+    DataSource,
     DataUser,
     EngineData,
     escape_non_utf8,
@@ -46,6 +47,7 @@ class UnsavedData(Struct, frozen=True):
     users: list[str]
     reason: str
     is_excluded: bool  # on purpose
+    is_new: bool = False  # no backup has tried to save it
 
 
 class BackupStatus(Struct, frozen=True):
@@ -129,6 +131,8 @@ class BackupCoverage(BaseComponent, kw_only=True):
             advice.append(Advice(text, shlex.join(["sampan", "backup", "--include", name])))
         dropped = dict(self.results.state.dropped)
         compose_files = {file for user in engine.users for file in list_compose_files(user.labels)}
+        for path in await self._list_returned(engine, dropped):
+            del dropped[path]
         for file in sorted(compose_files & dropped.keys()):
             text = (
                 f"{file} no longer exists; backup {dropped.pop(file)} contains it and is "
@@ -142,6 +146,32 @@ class BackupCoverage(BaseComponent, kw_only=True):
         ]
         return advice
 
+    async def _list_returned(self, engine: EngineData, dropped: Collection[str]) -> set[str]:
+        """Return the dropped paths that the next backup will save again, as after `down` and `up`.
+
+        If a disk doesn't respond, returns all of them, because none is known to be missing.
+        """
+        if not dropped:
+            return set()
+        try:
+            sources = await self._scan_sources(engine, key="the backups' returned sources")
+        except Unavailable:
+            return set(dropped)
+        return {
+            source.name
+            for source in sources
+            if source.name in dropped and not (source.skip_reason or source.error)
+        }
+
+    async def _scan_sources(self, engine: EngineData, *, key: str) -> list[DataSource]:
+        settings = await self.results.read_settings()
+        try:
+            return await self.results.workers.run_with_timeout(
+                _SCAN_TIMEOUT_S, list_sources, engine, settings, key=key
+            )
+        except TimeoutError:
+            raise Unavailable("a mounted directory isn't responding") from None
+
     async def describe(self) -> BackupStatus:
         """Return the status.
 
@@ -152,12 +182,7 @@ class BackupCoverage(BaseComponent, kw_only=True):
         settings = await self.results.read_settings()
         state = self.results.state
         engine = await self.describe_data()
-        try:
-            sources = await self.results.workers.run_with_timeout(
-                _SCAN_TIMEOUT_S, list_sources, engine, settings, key="the backups' sources"
-            )
-        except TimeoutError:
-            raise Unavailable("a mounted directory isn't responding") from None
+        sources = await self._scan_sources(engine, key="the backups' sources")
         is_known = state.is_last_backup_known or not settings.repository
         saved = set(state.saved) if is_known else {source.name for source in sources}
         unsaved = [
@@ -169,6 +194,7 @@ class BackupCoverage(BaseComponent, kw_only=True):
                 or source.error
                 or state.unsaved.get(source.name, "no backup has it yet"),
                 bool(source.skip_reason),
+                is_new=not (source.skip_reason or source.error or source.name in state.unsaved),
             )
             for source in sources
             if source.skip_reason == REASON_EXCLUDED

@@ -29,6 +29,7 @@ log = logging.getLogger(__name__)
 _LETS_ENCRYPT_STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory"
 _DEFAULT_USER = "default"  # Caddy's name for an account without an email address
 _DRAFT_DIRECTORY = "account.new"
+_MAX_ACCOUNT_BYTES = 1 << 16
 
 
 def create_missing_accounts(directory: Path, settings: DomainSettings) -> None:
@@ -44,6 +45,46 @@ def create_missing_accounts(directory: Path, settings: DomainSettings) -> None:
             _create_if_missing(directory, ca_url, settings.email.lower())
         except OSError as error:
             log.warning(fields("caddy.account_not_created", ca=ca_url, why=error))
+
+
+def list_abandoned_accounts(directory: Path, settings: DomainSettings) -> list[str]:
+    """Return the accounts that no CA has registered, and whose address is no longer configured.
+
+    Without an address, Caddy would keep trying such an account, even if the CA rejects its address.
+    The paths are relative to the storage.
+    """
+    storage = directory / STORAGE
+    current_users = {_to_storage_name(settings.email), _DEFAULT_USER}
+    accounts = []
+    for path in storage.glob("acme/*/users/*/*.json"):
+        relative = path.relative_to(storage)
+        if path.parent.name not in current_users and _is_unregistered(storage, str(relative)):
+            accounts.append(str(relative.parent))
+    return accounts
+
+
+def _is_unregistered(storage: Path, path: str) -> bool:
+    """Return whether an account's file still has only what `_write_account` stored."""
+    try:
+        with os.fdopen(open_beneath(storage, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+            account = json.loads(file.read(_MAX_ACCOUNT_BYTES) or b"")
+    except (OSError, ValueError):  # an account that cannot be read is kept
+        return False
+    return isinstance(account, dict) and account.keys() == {"contact"}
+
+
+def remove_account(directory: Path, account: str) -> None:
+    """Delete an account that `list_abandoned_accounts` has returned."""
+    users_path, _, user = account.rpartition("/")
+    draft = directory / _DRAFT_DIRECTORY
+    shutil.rmtree(draft, ignore_errors=True)
+    users_fd = open_beneath(directory / STORAGE, users_path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        draft.mkdir(mode=0o700)
+        os.rename(user, draft / user, src_dir_fd=users_fd)  # the commit point
+    finally:
+        os.close(users_fd)
+    shutil.rmtree(draft)
 
 
 def _create_if_missing(directory: Path, ca_url: str, email: str) -> None:

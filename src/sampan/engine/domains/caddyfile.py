@@ -395,3 +395,9 @@ def _render_wait_subrequest(pool_key: str) -> list[str]:
         *(f"lb_try_duration {MAX_WAIT_S:g}s", "lb_try_interval 250ms"),  # without a daemon
         *("handle_response {", "vars sampan_waited true", "}", "}"),
     ]
+
+
+def has_email(caddyfile: str) -> bool:
+    """Return whether a rendered Caddyfile sets the ACME email address."""
+    global_options = caddyfile.partition("servers {")[0]
+    return any(line.split()[:1] == ["email"] for line in global_options.splitlines())

@@ -23,9 +23,19 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.domains.accounts import create_missing_accounts
+from sampan.engine.domains.accounts import (
+    create_missing_accounts,
+    list_abandoned_accounts,
+    remove_account,
+)
 from sampan.engine.domains.caddy import CANDIDATE_FILE, Caddy, CaddyCommandError
-from sampan.engine.domains.caddyfile import HOME, CaddyProgram, find_snippet_line, render_caddyfile
+from sampan.engine.domains.caddyfile import (
+    HOME,
+    CaddyProgram,
+    find_snippet_line,
+    has_email,
+    render_caddyfile,
+)
 from sampan.engine.domains.certificates import CertificateReader
 from sampan.engine.domains.conntrack import ConntrackTimeoutRule
 from sampan.engine.domains.custom_files import CustomDomainFiles, UnusableSnippet
@@ -214,6 +224,12 @@ class DomainProxy:
 
         For an older Caddy, first stores the ACME accounts that are missing.
         """
+        abandoned = list_abandoned_accounts(self.caddy.directory, inputs.settings)
+        if not inputs.settings.email and (abandoned or has_email(self._served.caddyfile)):
+            self.caddy.validate(text)
+            self.stop()  # Caddy remembers an email address across reloads
+        for account in abandoned:
+            remove_account(self.caddy.directory, account)
         if not inputs.program.locks_account_registration:
             create_missing_accounts(self.caddy.directory, inputs.settings)
         if self.pid:

@@ -21,6 +21,7 @@ from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.sites import verdicts
 from sampan.recorder.sites.replicas import find_failing_replica, list_comparable
 from sampan.recorder.sites.requests import RequestTally
+from sampan.recorder.sites.streams import list_answered_connections
 from sampan.recorder.sites.verdicts import (
     HEALTHY,
     UNKNOWN,
@@ -68,6 +69,7 @@ class SiteChecker(BaseComponent, kw_only=True):
     _last_comparison_s: float = -math.inf
     _has_tried_front_page: bool = False
     _recent: RecentRequests = field(default_factory=RecentRequests)
+    _answered: set[bytes] = field(default_factory=set)  # socket IDs
 
     async def poll(
         self,
@@ -146,7 +148,9 @@ class SiteChecker(BaseComponent, kw_only=True):
                 self._last_probe_s = time.monotonic()
                 await self._probe_proxy(route, None)
             refusal = await self._find_refusal(route, serving) if is_suspect else ""
-            return make_failure(refusal) if refusal else self._evaluate_requests(requests)
+            if refusal:
+                return make_failure(refusal)
+            return await self._evaluate_requests(route, serving, requests)
         if verdicts.is_mostly_served(requests) and not is_overdue:
             return HEALTHY
         if not (is_suspect or requests.errors) and age_s < self._probe_interval_s:
@@ -210,14 +214,23 @@ class SiteChecker(BaseComponent, kw_only=True):
             return make_failure(refusal)
         if self.was_healthy:
             return make_failure(response.describe(route.root_path))
-        return self._evaluate_requests(requests)  # some programs have no front page
+        return await self._evaluate_requests(route, serving, requests)  # it may have no front page
 
-    def _evaluate_requests(self, requests: RequestTally) -> SiteVerdict:
+    async def _evaluate_requests(
+        self, route: CheckedRoute, serving: Sequence[Container], requests: RequestTally
+    ) -> SiteVerdict:
         """Return the verdict from visitors' requests alone, and update `has_visitor_errors`.
 
-        Without evidence, the result is UNKNOWN if visitors last got errors, else HEALTHY.
+        Without evidence, the result is UNKNOWN if visitors last got errors, else HEALTHY. An open
+        WebSocket counts as a served request.
         """
-        verdict = verdicts.evaluate_requests(requests, self._recent.compute_total())
+        recent = self._recent.compute_total()
+        verdict = verdicts.evaluate_requests(requests, recent)
+        if verdict is not HEALTHY and (recent.errors or self.has_visitor_errors):
+            previous = self._answered
+            self._answered = await list_answered_connections(serving, route.port, self.workers)
+            if previous & self._answered:
+                verdict = HEALTHY
         if verdict is UNKNOWN:
             return UNKNOWN if self.has_visitor_errors else HEALTHY
         self.has_visitor_errors = verdict is not HEALTHY

@@ -75,7 +75,7 @@ class RequestLog:
             tally = tallies.get(key) or tallies.setdefault(key, RequestTally())
             tally.count += 1
             tally.errors += entry.status >= 500
-            tally.served += 200 <= entry.status < 300 or entry.status == 304
+            tally.served += 200 <= entry.status < 300 or entry.status in {101, 304}
             if entry.status != 101:  # a WebSocket is logged when it closes
                 tally.seconds += entry.duration
             self.last_s = entry.ts

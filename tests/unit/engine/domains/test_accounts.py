@@ -4,7 +4,11 @@ import json
 
 import pytest
 
-from sampan.engine.domains.accounts import create_missing_accounts
+from sampan.engine.domains.accounts import (
+    create_missing_accounts,
+    list_abandoned_accounts,
+    remove_account,
+)
 from sampan.engine.domains.settings import INTERNAL_CA, DomainSettings
 
 PRODUCTION = "storage/acme/acme-v02.api.letsencrypt.org-directory/users"
@@ -52,3 +56,12 @@ def test_a_symlink_in_the_storage_does_not_lead_outside(directory, tmp_path):
     (directory / "storage/acme").symlink_to(tmp_path / "outside")
     create_missing_accounts(directory, SETTINGS)
     assert not list((tmp_path / "outside").iterdir())
+
+
+def test_only_an_unregistered_account_of_a_removed_address_is_deleted(directory):
+    create_missing_accounts(directory, SETTINGS)
+    (directory / PRODUCTION / "ann@shop.test/ann.json").write_text('{"status": "valid"}')
+    assert list_abandoned_accounts(directory, SETTINGS) == []
+    (account,) = list_abandoned_accounts(directory, DomainSettings())
+    remove_account(directory, account)
+    assert {path.parent.parent for path in read_files(directory)} == {directory / PRODUCTION}
