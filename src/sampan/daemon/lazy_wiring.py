@@ -34,8 +34,8 @@ from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.engine.definitions.service import DefinitionService
 from sampan.engine.disk_usage import DiskUsageMeter
+from sampan.engine.job_resources import list_job_networks
 from sampan.engine.jobs.store import JobStore
-from sampan.engine.jobs.used_resources import list_job_networks
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.trash.name_conflicts import NameConflictResolver

@@ -109,8 +109,8 @@ async def start_subsystems(core: Core, stack: AsyncExitStack) -> Subsystems:
 
 def _list_job_volumes(core: Core) -> set[str]:
     """Return the names of the volumes that the stored jobs use. Blocks."""
+    from sampan.engine.job_resources import list_job_volumes
     from sampan.engine.jobs.store import JobStore
-    from sampan.engine.jobs.used_resources import list_job_volumes
 
     return list_job_volumes(JobStore(core.storage.open_documents("jobs")))
 

@@ -16,6 +16,8 @@ BACKUP_SELECTION = "backup-choices"
 # `backup files`, patterns in --exclude; restore --unguarded, --swarm, by date and into a directory
 BACKUP_FILES = "backup-files"
 DATA_ROLLBACK = "data-rollback"  # snapshots that belong to a change, and restoring them
+# rollback --now and --latest-snapshot; targets that replace networks or volumes, or rename.
+CHANGE_CONTROL = "change-control"
 DEBUG = "debug"  # POST /sampan/debug
 DOMAINS = "domains"
 DOMAIN_ROUTES = "domain-routes"  # paths, protocols, redirects and logins; `domains release`
@@ -50,6 +52,7 @@ FEATURES = (
     *_FEATURES_0_2,
     DEBUG,
     PROJECT_CHANGES,
+    CHANGE_CONTROL,
     UPDATE_PREVIEW,
     BACKUP_FILES,
     DOMAIN_ROUTES,
