@@ -60,7 +60,7 @@ class ProgressScreen:
 
     def show(self, message: dict[str, Any]) -> None:
         """Redraw the line of a progress message's id; print a new line if it has no id."""
-        from sampan.cli.line_width import wrap_words
+        from sampan.cli.screen.line_width import wrap_words
 
         item_id = message.get("id") or ""
         text = self._format_line(message, message.get("progressDetail") or {})

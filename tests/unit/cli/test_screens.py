@@ -7,12 +7,14 @@ import threading
 import pytest
 
 from integration.forks import SAMPAN
-from sampan.cli.line_width import wrap_words
+from sampan.cli.screen.line_width import wrap_words
+from sampan.wire.extensions.features import FEATURES, HEADER
 from support.screens import WIDTHS, EmulatedTerminal
 
 pytestmark = pytest.mark.timeout(180)
 
 WARNING = "a warning that is longer than a narrow terminal is wide, and longer than a wide one too"
+JSON = {"Content-Type": "application/json"}
 LAYERS = [f"{number:012x}" for number in range(30)]  # more than the terminal has rows
 TRANSFER = [
     {"id": "latest", "status": "Pulling from a/repository/with/a/rather/long/name"},
@@ -52,6 +54,7 @@ def columns(request):
 
 @pytest.fixture
 def open_terminal(engine, sampan, columns):
+    engine.on("GET", "/_ping", b"OK", headers={HEADER: ",".join(FEATURES)})
     environment = {**os.environ, "DOCKER_HOST": engine.address, "DOCKER_CONFIG": str(sampan.home)}
     return lambda command: EmulatedTerminal([SAMPAN, *command.split()], environment, columns)
 
@@ -68,7 +71,7 @@ def list_results(piped):
 @pytest.mark.parametrize("ending", ["success", "failure"])
 def test_every_piped_result_remains_on_the_screen(sampan, engine, open_terminal, command, ending):
     path, messages, ends = STREAMS[command]
-    engine.on("POST", path, encode([*messages, ends[ending]]))
+    engine.on("POST", path, encode([*messages, ends[ending]]), headers=JSON)
     piped = sampan(command)
     with open_terminal(command) as terminal:
         assert terminal.wait() == piped.status == int(ending == "failure"), piped
@@ -80,7 +83,7 @@ def test_every_piped_result_remains_on_the_screen(sampan, engine, open_terminal,
 def test_ctrl_c_leaves_the_messages_of_a_stream(engine, open_terminal, command):
     path, messages, _ = STREAMS[command]
     has_ended = threading.Event()
-    engine.on("POST", path, encode(messages), hold=has_ended)
+    engine.on("POST", path, encode(messages), headers=JSON, hold=has_ended)
     with open_terminal(command) as terminal:
         terminal.await_text("last message")
         terminal.press_ctrl_c()

@@ -12,8 +12,8 @@ If the block is taller than the terminal, the oldest completed steps are hidden 
 import time
 
 from sampan.cli.building.trace import Trace, TracedLine, TracedStep, format_status
-from sampan.cli.line_width import fit_width, wrap_words
-from sampan.cli.live_block import LiveBlock
+from sampan.cli.screen.line_width import fit_width, wrap_words
+from sampan.cli.screen.live_block import LiveBlock
 from sampan.cli.type_hints import TextIO
 from sampan.wire.buildkit.control import StatusResponse
 

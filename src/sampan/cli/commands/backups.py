@@ -9,10 +9,10 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing, format_fitted_table
 from sampan.cli.human import format_date, format_next_run, format_size, parse_seconds
-from sampan.cli.line_width import fit_width
 from sampan.cli.output import LIST_FORMAT, Columns
+from sampan.cli.screen.fitted_tables import FittedListing, format_fitted_table
+from sampan.cli.screen.line_width import fit_width
 from sampan.cli.terminal import get_size
 from sampan.cli.type_hints import Any
 from sampan.client.errors import ConnectFailed

@@ -7,8 +7,8 @@ import sys
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.output import Columns
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.cli.type_hints import Sequence
 from sampan.lib.text.flags import Flags
 

@@ -11,10 +11,10 @@ from sampan.cli.commands.containers.creation import create_container, make_creat
 from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
 from sampan.cli.commands.inspect import print_objects
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_age, format_date, format_next_run
 from sampan.cli.output import LIST_FORMAT
 from sampan.cli.runflags.table import CONTAINER_FLAGS
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.client.jobs import call_jobs

@@ -9,7 +9,7 @@ from pathlib import Path
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.human import format_size
-from sampan.cli.line_width import fit_width
+from sampan.cli.screen.line_width import fit_width
 from sampan.cli.terminal import get_size
 from sampan.cli.type_hints import Callable
 from sampan.client.api import Client

@@ -2,8 +2,8 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.output import LIST_FORMAT, Columns, render_document
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.extensions.features import AUTO_UPDATES, DATA_ROLLBACK
 

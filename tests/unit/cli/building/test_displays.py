@@ -6,7 +6,7 @@ from sampan.cli.building import summary
 from sampan.cli.building.live import LiveDisplay
 from sampan.cli.building.plain import PlainDisplay
 from sampan.cli.building.trace import Trace, format_size
-from sampan.cli.line_width import fit_width
+from sampan.cli.screen.line_width import fit_width
 from sampan.wire.buildkit.common import AnyValue, Position, Range, Status, Timestamp
 from sampan.wire.buildkit.control import (
     StatusResponse,

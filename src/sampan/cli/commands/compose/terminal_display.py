@@ -16,8 +16,8 @@ from threading import Lock, Thread
 from typing import Self, TextIO
 
 from sampan.cli.commands.compose.display import StepDisplay, format_event
-from sampan.cli.line_width import measure_width, wrap_words
-from sampan.cli.live_block import LiveBlock
+from sampan.cli.screen.line_width import measure_width, wrap_words
+from sampan.cli.screen.live_block import LiveBlock
 from sampan.compose.apply.progress import StepEvent, StepPhase
 from sampan.lib.records import LightRecord
 

@@ -5,8 +5,8 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.recorder.status import call_recorder
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.output import LIST_FORMAT, Columns
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder.formatting import EMAIL_URL_EXAMPLE
 

@@ -5,8 +5,8 @@ import sys
 from sampan.cli.bcrypt import hash_password
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.output import LIST_FORMAT
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.cli.type_hints import Any
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text

@@ -3,8 +3,8 @@
 from sampan.cli.batch import for_each
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.output import LIST_FORMAT
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.cli.type_hints import Any
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags

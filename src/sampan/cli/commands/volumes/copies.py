@@ -5,10 +5,10 @@ import sys
 from sampan.cli.archive import open_input, read_chunks, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_date, parse_seconds
 from sampan.cli.output import LIST_FORMAT, Columns
 from sampan.cli.progress import show_progress
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.cli.type_hints import Any, Iterator
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags

@@ -2,9 +2,9 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_age, format_date, parse_seconds
 from sampan.cli.output import LIST_FORMAT
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.cli.type_hints import Any
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import ComposeSubcommand
-from sampan.cli.fitted_tables import FittedListing
 from sampan.cli.human import format_date, shorten_id
 from sampan.cli.output import Columns
+from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.compose.api import Json
 from sampan.compose.apply.changes import ProjectChanges
 from sampan.compose.apply.rollback import group_by_service

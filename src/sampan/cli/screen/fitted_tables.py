@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from _collections_abc import Sequence
 
-from sampan.cli.line_width import measure_width, wrap_words
 from sampan.cli.output import Listing, align_columns
+from sampan.cli.screen.line_width import measure_width, wrap_words
 from sampan.cli.terminal import get_size
 
 _NARROW_GAP = 2

@@ -1,0 +1,1 @@
+"""Output that depends on the size of the terminal."""
