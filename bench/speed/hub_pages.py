@@ -9,6 +9,7 @@ import statistics
 import sys
 import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 from integration.hub import company_hub
@@ -93,14 +94,21 @@ def look_at(browser, visitor, paths, given):
                     yield f"{path}, {view}: {violation['id']} at {targets}"
 
 
-def run(home, given):
+@contextmanager
+def open_company_hub(home):
+    """Yield the filled hub and its signed-in administrator."""
     prepare(home)
-    options = ["--known-faults", home / "report.json", "--gc-interval", "0"]
+    options = ["--vulnerability-db", home / "report.json", "--gc-interval", "0"]
     options += ["--public-url", "http://hub.example.org", "--builder", f"unix://{home}/unused"]
     with running_hub(home, *options) as hub:
-        stranger = Visitor(hub)
         mei = Visitor(hub, "mei")
         mei.send(f"{API}/builds/source", url="https://git.example.org/crew/api.git")
+        yield hub, mei
+
+
+def run(home, given):
+    with open_company_hub(home) as (hub, mei):
+        stranger = Visitor(hub)
         hub.stop()
         hub.start()
         hub.get("/static/hub.css")  # waits until the pages are loaded

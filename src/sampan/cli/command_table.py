@@ -238,7 +238,7 @@ hub audit | hub:AUDIT | - | Print the hub's audit log as JSON lines
 hub copy | hub:COPY | =add|list|log|remove|run - | Manage registry replication
 hub gc | hub:GC | - | Garbage-collect data that no tag references
 hub logins | hub:LOGINS | - | Test the SMTP, OIDC and LDAP settings
-hub org | hub:ORG | =add|codes|list|member|quota|remove|token - | Manage organisations
+hub org | hub:ORG | =add|codes|list|member|quota|remove|token - | Manage organizations
 hub rules | hub:RULES | =apply|immutable|list|retention - | Manage tag rules
 hub user | hub:USER | =add|codes-off|invite|list|passwd|quota|remove|unlink - | \
     Manage user accounts

@@ -154,7 +154,7 @@ def draw_requests(report: LoadReport, points: Sequence[RequestPoint]) -> list[Lo
     )
     top_ms = _round_up(max(20, *(point.MeanMs for point in points)), is_decimal=True)
     times = LoadChart(
-        "Answers",
+        "Latency",
         {"mean": format_milliseconds(total.MeanMs)},
         [format_milliseconds(top_ms), format_milliseconds(top_ms / 2), "0"],
         {"mean": draw(report, points, "MeanMs", top_ms)},

@@ -33,7 +33,7 @@ DESCRIPTION = (
     "Run a registry with accounts\n\n"
     "Commands:\n"
     "  user     Manage accounts\n"
-    "  org      Manage organisations\n"
+    "  org      Manage organizations\n"
     "  rules    Manage retention and immutable tags\n"
     "  copy     Replicate images to and from other registries\n"
     "  gc       Remove unreferenced manifests and blobs\n"
@@ -244,12 +244,12 @@ def make_hub_parser() -> argparse.ArgumentParser:
     add("--private-by-default", action="store_true",
         help="a push creates private repositories, regardless of the owner's setting")  # fmt: skip
     add("--public-by-default", action="store_true",
-        help="make pushes public for new accounts and organisations (remembered)")  # fmt: skip
+        help="make pushes public for new accounts and organizations (remembered)")  # fmt: skip
     add("--gc-interval", dest="gc_interval_s", type=parse_duration_s, metavar="TIME",
         help="garbage collection interval (default 1h; 0: disabled)")  # fmt: skip
     add("--audit-age", dest="audit_age_s", type=parse_duration_s, metavar="TIME",
         help="audit log retention (default 365d; 0: forever)")  # fmt: skip
-    add("--known-faults", metavar="PATH",
+    add("--vulnerability-db", "--known-faults", dest="known_faults", metavar="PATH",
         help="vulnerability database (OSV): a directory or an archive")  # fmt: skip
     _add_automation_flags(parser)
     _add_mirror_flags(parser)
@@ -268,10 +268,11 @@ def _add_account_flags(parser: argparse.ArgumentParser) -> None:
     add_logins_flag(parser)
     add("--account-quota", type=parse_size, metavar="SIZE",
         help="storage quota per account, like 20g (default 0: unlimited)")  # fmt: skip
-    add("--organisation-quota", type=parse_size, metavar="SIZE",
-        help="storage quota per organisation (default 0: unlimited)")  # fmt: skip
+    add("--organization-quota", "--organisation-quota", dest="organisation_quota",
+        type=parse_size, metavar="SIZE",
+        help="storage quota per organization (default 0: unlimited)")  # fmt: skip
     add("--private-repositories-per-account", type=parse_count, metavar="N",
-        help="private repositories per account or organisation (default unlimited)")  # fmt: skip
+        help="private repositories per account or organization (default unlimited)")  # fmt: skip
     add(
         "--without-accounts",
         dest="accounts",

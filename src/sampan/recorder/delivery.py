@@ -22,7 +22,7 @@ from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.proxies import read_proxies
 from sampan.recorder import alert_formats
 from sampan.recorder.facts import sanitize_line
-from sampan.recorder.messages import PROBLEM, RESOLVED, QueuedMessage
+from sampan.recorder.messages import PROBLEM, RESOLVED, QueuedMessage, remove_fences
 from sampan.wire.recorder.formatting import EMAIL_URL_EXAMPLE
 
 SEND_TIMEOUT_S = 30.0
@@ -249,6 +249,11 @@ async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
     )
     if "overflow" not in parse_qs(url.partition("?")[2]):
         url += "&overflow=truncate" if "?" in url else "?overflow=truncate"
+    if scheme in {"mailto", "mailtos"}:
+        text = remove_fences(text)
+        # Apprise's HTML part has only non-breaking spaces, so its lines would not wrap.
+        if "format" not in parse_qs(url.partition("?")[2]):
+            url += "&format=text"
     notification_type = _APPRISE_TYPES.get(message.event, "info")
     has_failed, output = await _run_apprise(
         url, text, f"--title={message.title}", "-n", notification_type

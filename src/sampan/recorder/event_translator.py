@@ -45,7 +45,7 @@ _SIMPLE_ACTIONS = {
     "unpause": (facts.OTHER, "was resumed"),
 }
 _BACKUP_SUMMARIES = {
-    "save": "was completed",
+    "save": "succeeded",
     "test": "passed",
     "missed": "was missed",
     "prune-failed": "couldn't remove old backups",
@@ -366,7 +366,7 @@ def _find_previous_subject(container: Container, event: EngineEvent) -> str:
 
 
 def _summarize_backup(action: str, result: str) -> str:
-    """Return a phrase such as "was completed" or "was left incomplete"; "failed" by default."""
+    """Return a phrase such as "succeeded" or "was left incomplete"; "failed" by default."""
     if result == "incomplete":
         return "was left incomplete"
     return _BACKUP_SUMMARIES.get(action, "failed")

@@ -115,6 +115,11 @@ def neutralize_markup(text: str) -> str:
     return _MARKUP.sub(lambda match: match[0] + _ZERO_WIDTH_SPACE, text)
 
 
+def remove_fences(text: str) -> str:
+    """Return a message without the Markdown fences around its log lines."""
+    return "\n".join(line for line in text.split("\n") if line != _FENCE)
+
+
 def _neutralize_output(text: str) -> str:
     """Neutralize a container's output, including bare host names, which chats would link."""
     return _HOST_DOT.sub(f".{_ZERO_WIDTH_SPACE}", neutralize_markup(text.replace("`", "'")))

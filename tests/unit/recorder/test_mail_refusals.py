@@ -1,8 +1,11 @@
 """Answers of mail servers, in the words of Apprise 1.2."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
+from aiosmtpd.handlers import Message
+from aiosmtpd.smtp import SMTP
 
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.recorder import delivery
@@ -74,3 +77,24 @@ async def test_an_error_message_does_not_include_the_password(monkeypatch):
     with pytest.raises(InvalidArgument, match="Unparseable") as raised:
         await delivery.check_receiver(delivery.AlertReceiver("mailto://ann:s3cret@a.test"))
     assert "s3cret" not in str(raised.value)
+
+
+async def test_an_email_is_plain_text_without_fences():
+    received = []
+
+    class Mailbox(Message):
+        def handle_message(self, message):
+            received.append(message)
+
+    loop = asyncio.get_running_loop()
+    async with await loop.create_server(
+        lambda: SMTP(Mailbox(), hostname="a.test"), "127.0.0.1", 0
+    ) as server:
+        url = (
+            f"mailto://127.0.0.1:{server.sockets[0].getsockname()[1]}?from=me@a.test&to=ann@a.test"
+        )
+        message = SimpleNamespace(text="is down\n```\na line\n```", title="down", event="problem")
+        await delivery.send(delivery.AlertReceiver(url), message, None)
+    (part,) = [part for part in received[0].walk() if not part.is_multipart()]
+    assert part.get_content_type() == "text/plain"
+    assert part.get_payload(decode=True).decode().splitlines() == ["is down", "a line"]

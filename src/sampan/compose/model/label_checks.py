@@ -12,10 +12,12 @@ from sampan.wire.extensions.labels import (
     CONTAINER,
     DOMAIN,
     DOMAIN_LOGIN,
+    KNOWN_LABELS,
     MISPLACED,
     NETWORK,
     PREFIX,
     SOCKET,
+    UPDATE_SETTING,
     VOLUME,
     check_labels,
     find_access_label,
@@ -120,11 +122,24 @@ def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
             yield f"{name} has no effect: it must be a mapping such as {{update: rolling}}"
         elif head != EXTENSION and _resembles_extension(head):
             yield f"{name} has no effect: did you mean {EXTENSION}?"
-    for key in read_sampan_extension(extensions):
+    for key, value in read_sampan_extension(extensions).items():
         if key not in EXTENSION_KEYS and not key.startswith("update."):  # `updates.py` checks those
-            closest = find_closest_match(key, EXTENSION_KEYS)
-            advice = f"did you mean {closest}?" if closest else f"use {' or '.join(EXTENSION_KEYS)}"
-            yield f"{EXTENSION}.{key} is unknown and has no effect: {advice}"
+            yield f"{EXTENSION}.{key} is unknown and has no effect: {_advise_on_key(key, value)}"
+
+
+def _advise_on_key(key: str, value: object) -> str:
+    """Return how to correct an unknown key of `x-sampan`."""
+    if ":" in key:
+        return f"add a space after the colon, as in `{key.replace(':', ': ', 1)}`"
+    if key in KNOWN_LABELS[f"{UPDATE_SETTING}order"].choices:
+        return f"write `update: {key}`"
+    if UPDATE_SETTING + key in KNOWN_LABELS:
+        order = "" if key == "order" else "order: atomic, "
+        return f"move it into `update`, as in `update: {{{order}{key}: {str(value).lower()}}}`"
+    if PREFIX + key in KNOWN_LABELS:
+        return f"set the label {PREFIX}{key} under `labels`"
+    closest = find_closest_match(key, EXTENSION_KEYS)
+    return f"did you mean {closest}?" if closest else f"use {' or '.join(EXTENSION_KEYS)}"
 
 
 def _resembles_extension(name: str) -> bool:

@@ -117,10 +117,7 @@ def _read_extension_settings(extensions: Mapping[str, Any]) -> dict[str, str]:
     labels = read_labels(
         {f"{UPDATE_SETTING}{key}": str(value).lower() for key, value in values.items()}
     )
-    settings = {key.removeprefix(UPDATE_SETTING): text for key, text in labels.items()}
-    if settings.get(ORDER) == ATOMIC:
-        return {ON_FAILURE: "rollback", **settings, ORDER: ROLLING}
-    return settings
+    return {key.removeprefix(UPDATE_SETTING): text for key, text in labels.items()}
 
 
 def _find_setting_error(key: str, text: str) -> str:

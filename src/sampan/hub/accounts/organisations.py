@@ -57,7 +57,7 @@ class OrganisationMember(Struct, frozen=True):
 
 class OrganisationNotFound(NotFound):
     def __init__(self, name: str) -> None:
-        super().__init__(f"no such organisation: {name}")
+        super().__init__(f"no such organization: {name}")
 
 
 class TwoFactorRequired(Denied):

@@ -36,7 +36,7 @@ class UsedByReplicationRule(Conflict):
 class LastOwner(Conflict):
     def __init__(self, name: str, organisation: str) -> None:
         super().__init__(
-            f"{name} is the last owner of the organisation {organisation}",
+            f"{name} is the last owner of the organization {organisation}",
             hint="make somebody else an owner first",
         )
 

@@ -134,7 +134,7 @@ def _list_account_levels(context: AccessContext) -> list[tuple[Level, str]]:
     if context.site_admin:
         levels.append((Level.OWNER, "site administrator"))
     if context.org_role is not None:
-        levels.append((ORG_LEVEL[context.org_role], f"organisation {context.org_role}"))
+        levels.append((ORG_LEVEL[context.org_role], f"organization {context.org_role}"))
     if context.granted is not None and context.exists:
         levels.append((ROLE_LEVEL[context.granted], f"granted {context.granted}"))
     return levels

@@ -122,7 +122,7 @@ ENDPOINTS = [
     ),
     ApiRoute("POST", "/v2/logout", account.log_out, "Log out", skip_auth=True),
     ApiRoute("GET", "/v2/user", account.get_own_account, "The token's account"),
-    ApiRoute("GET", "/v2/user/orgs", account.list_own_organisations, "The account's organisations"),
+    ApiRoute("GET", "/v2/user/orgs", account.list_own_organisations, "The account's organizations"),
     ApiRoute("GET", "/v2/users/{username}", account.get_profile, "A public profile"),
     ApiRoute("GET", _TOKENS, account.list_tokens, "List access tokens"),
     ApiRoute("POST", _TOKENS, account.create_token, "Create an access token", 201),
@@ -181,8 +181,8 @@ ENDPOINTS = [
     ApiRoute(
         "GET", "/v2/auditlogs/{account}/actions", audit.list_actions, "Get the logged actions"
     ),
-    ApiRoute("GET", _ORG_TOKENS, org_token.list_tokens, "List an organisation's tokens"),
-    ApiRoute("POST", _ORG_TOKENS, org_token.create_token, "Create an organisation token", 201),
+    ApiRoute("GET", _ORG_TOKENS, org_token.list_tokens, "List an organization's tokens"),
+    ApiRoute("POST", _ORG_TOKENS, org_token.create_token, "Create an organization token", 201),
     ApiRoute("GET", _ORG_TOKENS + "/{uuid}", org_token.get_token, "One access token"),
     ApiRoute("PATCH", _ORG_TOKENS + "/{uuid}", org_token.edit_token, "Change a token"),
     ApiRoute("DELETE", _ORG_TOKENS + "/{uuid}", org_token.remove_token, "Revoke a token", 204),
@@ -195,7 +195,7 @@ ENDPOINTS = [
     ApiRoute("PATCH", _ORG, organisation.edit_organisation, "Set the 2FA requirement"),
     ApiRoute("GET", "/v2/search/packages", package.search_packages, "Images that have a package"),
     ApiRoute("GET", _REPOSITORY + "/tags/{tag}/packages", package.list_packages, "Get packages"),
-    ApiRoute("GET", _ORG, organisation.get_organisation, "An organisation's profile"),
+    ApiRoute("GET", _ORG, organisation.get_organisation, "An organization's profile"),
     ApiRoute("GET", _ORG + "/members", organisation.list_members, "List members"),
     ApiRoute("GET", _ORG + "/members/export", organisation.export_members, "Members as CSV"),
     ApiRoute("PUT", _ORG + "/members/{username}", organisation.set_member, "Set a role"),

@@ -95,9 +95,9 @@ def make_user_parser(show: ListFormatter = format_tab_separated) -> argparse.Arg
     _add_take_over_flag(add_command("remove", _remove_user, "remove an account"))
     _add_quota_argument(add_command("quota", _set_quota, "set an account's storage quota"))
     invite = add_subcommand(subparsers, "invite", _invite, "print invitation links")
-    invite.add_argument("--org", default="", metavar="NAME", help="the organisation to join")
+    invite.add_argument("--org", default="", metavar="NAME", help="the organization to join")
     invite.add_argument(
-        "--role", choices=ROLES, default="member", help="the role in the organisation"
+        "--role", choices=ROLES, default="member", help="the role in the organization"
     )
     invite.add_argument("--team", default="", metavar="NAME", help="the team to join")
     invite.add_argument("--public-url", metavar="URL", help="public URL of the hub")
@@ -113,16 +113,16 @@ def make_user_parser(show: ListFormatter = format_tab_separated) -> argparse.Arg
 
 def make_organisation_parser(show: ListFormatter = format_tab_separated) -> argparse.ArgumentParser:
     """Build the parser for add, list, remove, quota, codes, token and member."""
-    parser = make_parser("sampan hub org", "Manage the organisations of a hub")
+    parser = make_parser("sampan hub org", "Manage the organizations of a hub")
     subparsers = parser.add_subparsers(metavar="COMMAND", required=True)
-    add_command = partial(add_subcommand, subparsers, name_help="the organisation")
-    add = add_command("add", _add_organisation, "create an organisation")
+    add_command = partial(add_subcommand, subparsers, name_help="the organization")
+    add = add_command("add", _add_organisation, "create an organization")
     add.add_argument("--owner", required=True, metavar="USER", help="its first owner")
     add_format_flags(
-        add_subcommand(subparsers, "list", _list_organisations, "list organisations"), show
+        add_subcommand(subparsers, "list", _list_organisations, "list organizations"), show
     )
-    add_command("remove", _remove_organisation, "remove an organisation")
-    _add_quota_argument(add_command("quota", _set_quota, "set an organisation's storage quota"))
+    add_command("remove", _remove_organisation, "remove an organization")
+    _add_quota_argument(add_command("quota", _set_quota, "set an organization's storage quota"))
     two_factor_parser = add_command(
         "codes", _set_two_factor_required, "set whether members need two-factor authentication"
     )
@@ -131,7 +131,7 @@ def make_organisation_parser(show: ListFormatter = format_tab_separated) -> argp
     )
     _add_take_over_flag(two_factor_parser)
     add_flag = add_command(
-        "token", _create_token, "create an organisation's access token"
+        "token", _create_token, "create an organization's access token"
     ).add_argument
     add_flag("label", metavar="DESCRIPTION", help="what will use the token")
     add_flag("--push", action="store_true", help="allow pushes (default: only pulls)")
@@ -169,7 +169,7 @@ def _add_take_over_flag(parser: argparse.ArgumentParser) -> None:
         dest="automation",
         const=TakeoverChoice.TAKE,
         default=TakeoverChoice.LEAVE,
-        help="transfer webhooks and builds that would stop to the organisation",
+        help="transfer webhooks and builds that would stop to the organization",
     )
 
 

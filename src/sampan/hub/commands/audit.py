@@ -32,7 +32,7 @@ def make_audit_parser() -> argparse.ArgumentParser:
         default="", help="only this action, like repo.tag.push")  # fmt: skip
     parser.add_argument("--actor", default="", metavar="USER", help="only this account's actions")
     parser.add_argument("-f", "--follow", action="store_true", help="keep printing new entries")
-    parser.add_argument("name", nargs="?", metavar="NAME", help="account or organisation")
+    parser.add_argument("name", nargs="?", metavar="NAME", help="account or organization")
     return parser
 
 

@@ -132,5 +132,5 @@ def _print_teams(rules: Sequence[TeamRule], database: HubDatabase) -> None:
             else "nobody (the log shows each user's groups at sign-in)"
         )
         if rule.team not in mapped:
-            summary = "there is no such organisation"
+            summary = "there is no such organization"
         _print_result(rule.team, f"group {rule.group}: {summary}")

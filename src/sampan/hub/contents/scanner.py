@@ -213,7 +213,7 @@ class ScanService:
         self.vulnerability_finder: VulnerabilityFinder | None = None
         if reports_path:
             if not Path(reports_path).exists():
-                raise InvalidArgument(f"--known-faults: {reports_path} doesn't exist")
+                raise InvalidArgument(f"--vulnerability-db: {reports_path} doesn't exist")
             from sampan.hub.contents.osv_index import OsvIndex  # half a second of imports
 
             index = OsvIndex(Path(reports_path), root)

@@ -79,13 +79,13 @@ class EmailComposer(Struct, frozen=True):
 
         An empty `inviter` is shown as "an administrator".
         """
-        destination = f"the organisation {organisation} at {self.base_url}"
+        destination = f"the organization {organisation} at {self.base_url}"
         return Email(
             email,
             f"Invitation to {organisation or self.base_url}",
             "Hello,\n\n"
             f"{inviter or 'an administrator'} invites you to "
-            f"{destination if organisation else self.base_url}, a container registry.\n"
+            f"{destination if organization else self.base_url}, a container registry.\n"
             "To join, open this link within seven days:\n\n"
             f"{self.make_invitation_url(secret)}\n",
         )

@@ -34,7 +34,7 @@ from sampan.hub.v2.repositories import ensure_namespace
 
 class NamespaceNotFound(NotFound):
     def __init__(self, name: str) -> None:
-        super().__init__(f"no such account or organisation: {name}")
+        super().__init__(f"no such account or organization: {name}")
 
 
 def rename(

@@ -283,7 +283,7 @@ def sync_teams(
         owner, _, name = path.partition("/")
         organisation = organisations.find(connection, owner)
         if organisation is None:
-            log.warning(fields("no such organisation", setting="[[teams]]", name=owner))
+            log.warning(fields("no such organization", setting="[[teams]]", name=owner))
             continue
         team = teams.find(connection, organisation, name)
         role = organisations.find_role(connection, organisation.id, account.id)

@@ -38,12 +38,12 @@ FLASH_MESSAGES = {
     "invited": "The invitation is on its way.",
     "joined": "Welcome! You are a member now.",
     "signed-out": "You are signed out.",
-    "organisation": "The organisation is ready.",
+    "organisation": "The organization is ready.",
     "member": "The member is saved.",
     "token-removed": "The token is revoked.",
     "admin-token-ended": (
-        "The token no longer works, but organisation tokens that it created remain valid. If it "
-        "has leaked, check the tokens and members of your organisations."
+        "The token no longer works, but organization tokens that it created remain valid. If it "
+        "has leaked, check the tokens and members of your organizations."
     ),
     "sent": "The delivery is on its way: reload the page to see the response.",
     "linked": "The source is linked. Check the rules, then add the webhook to your git server.",

@@ -166,7 +166,7 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), _check_pattern, "/REGEX/"),
     UPDATE_WINDOW: KnownLabel((CONTAINER,), (), _normalize_window, "a window such as 02:00-05:00"),
     COOLDOWN: _CONTAINER_DURATION,
-    f"{UPDATE_SETTING}order": KnownLabel((CONTAINER,), ("rolling", "stop-first")),
+    f"{UPDATE_SETTING}order": KnownLabel((CONTAINER,), ("rolling", "stop-first", "atomic")),
     f"{UPDATE_SETTING}on-failure": KnownLabel((CONTAINER,), ("stop", "rollback")),
     f"{UPDATE_SETTING}share-volumes": KnownLabel((CONTAINER,), BOOLEAN_VALUES),
     f"{UPDATE_SETTING}snapshot": KnownLabel((CONTAINER,), ("auto", *BOOLEAN_VALUES)),
@@ -223,7 +223,7 @@ def normalize_word(word: str) -> str:
 def read_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
     """Return a copy with Sampan's keys and values normalized; an exactly spelled key wins.
 
-    Unknown keys and invalid values are unchanged.
+    Unknown keys and invalid values are unchanged. The update order `atomic` is expanded.
     """
     normalized = dict(labels or {})
     for key in [key for key in normalized if "sampan" in key.lower()]:
@@ -233,6 +233,9 @@ def read_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
                 normalized[intended_key] = (
                     _normalize_value(KNOWN_LABELS[intended_key], text) or text
                 )
+    if normalized.get(f"{UPDATE_SETTING}order") == "atomic":
+        normalized[f"{UPDATE_SETTING}order"] = "rolling"
+        normalized.setdefault(f"{UPDATE_SETTING}on-failure", "rollback")
     return normalized
 
 

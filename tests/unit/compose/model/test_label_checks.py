@@ -31,6 +31,10 @@ def load(tmp_path):
 @pytest.mark.parametrize(
     ("lines", "settings"),
     [
+        (
+            ["labels: [org.sampan.update.order=Atomic]"],
+            {"order": "rolling", "on-failure": "rollback"},
+        ),
         (["x-sampan.update: rolling"], {"order": "rolling"}),
         (["x-sampan.update: {drain: 5s}"], {"drain": "5s"}),
         (["x-sampan: {update.snapshot: true}"], {"snapshot": "true"}),

@@ -90,7 +90,7 @@ def test_the_web_ui_transfers_the_repositories_of_a_departing_user(yard):
     admiral.press("/admin/users/bob", action="remove")
     assert "still owns 1 repository (transfer or remove them first)" in admiral.page
     assert admiral.send("/r/bob/app/transfer", owner="nobody").status == 400
-    assert "No such account or organisation: nobody" in admiral.page
+    assert "No such account or organization: nobody" in admiral.page
     assert admiral.send("/r/bob/app/transfer", owner="crew").status == 200
     assert "Transferred." in admiral.page
     assert yard.docker("bob/app", "olga", "pull").get("/v2/bob/app/manifests/1").status == 200

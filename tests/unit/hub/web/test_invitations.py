@@ -32,7 +32,7 @@ def test_an_invited_user_can_sign_up_when_sign_up_is_closed(closed):
     bob = Visitor(hub)
     assert "/signup" not in bob.open("/")
     assert bob.open("/signup").status == 403
-    assert "the organisation <strong>yard</strong>" in bob.open(path)
+    assert "the organization <strong>yard</strong>" in bob.open(path)
     assert 'value="bob@b.c"' in bob.open(path.replace("/invitation/", "/signup?invitation="))
     secret = path.rpartition("/")[2]
     bob.send("/signup", name="bob", password=PASSWORD, email="bob@b.c", invitation=secret)

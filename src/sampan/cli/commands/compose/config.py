@@ -21,6 +21,7 @@ from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.hashes import hash_service
 from sampan.compose.model.label_checks import list_deploy_warnings
 from sampan.compose.model.render import render_project
+from sampan.compose.model.updates import read_update_settings
 from sampan.compose.plan.ordering import order_services
 from sampan.lib.jsontext import decode
 from sampan.lib.records import replace
@@ -112,8 +113,10 @@ def _load_project(
 
 
 def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Project:
-    """Load the project and, unless `--no-consistency`, check its container names."""
+    """Load the project; check its `x-sampan` and, unless `--no-consistency`, container names."""
     project = _load_project(context, flags, names)
+    for service in () if flags.get_bool("no-interpolate") else project.services.values():
+        read_update_settings(project, service)
     if not flags.get_bool("no-consistency"):
         check_container_names(project)
     return project

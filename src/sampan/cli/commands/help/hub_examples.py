@@ -28,25 +28,25 @@ sampan hub user unlink --root /srv/hub ann
 [hub user quota, hub org quota]
 # Set an account's storage quota to 20 GB
 sampan hub user quota --root /srv/hub ann 20g
-# Remove an organisation's storage limit
+# Remove an organization's storage limit
 sampan hub org quota --root /srv/hub crew unlimited
 
 [hub user invite]
 # Print an invitation link for a new user
 sampan hub user invite --root /srv/hub bob@example.com
-# Also add the new user to an organisation
+# Also add the new user to an organization
 sampan hub user invite --root /srv/hub --org crew bob@example.com
 
 [hub org, hub org add, hub org list, hub org remove]
-# Create an organisation
+# Create an organization
 sampan hub org add --root /srv/hub --owner ann crew
-# List the organisations
+# List the organizations
 sampan hub org list --root /srv/hub
-# Remove the organisation
+# Remove the organization
 sampan hub org remove --root /srv/hub crew
 
 [hub org member]
-# Let an account push to the organisation's repositories
+# Let an account push to the organization's repositories
 sampan hub org member --root /srv/hub --role editor crew bob
 # Remove the member
 sampan hub org member --root /srv/hub --role none crew bob

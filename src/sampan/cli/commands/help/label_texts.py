@@ -82,7 +82,8 @@ REPLACEMENTS = {
     "update.order": LabelText(
         "rolling",
         "Start the new container before the old one stops, or after it with stop-first. "
-        "With rolling, updates made by Docker Compose are also rolling updates.",
+        "With rolling, updates made by Docker Compose are also rolling updates. "
+        "The value atomic is short for rolling with on-failure=rollback.",
     ),
     "update.timeout": LabelText(
         "2m",

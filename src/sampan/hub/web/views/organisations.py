@@ -38,7 +38,7 @@ def create(request: WebRequest, connection: Connection) -> ViewResult:
     name = request.form["name"].lower()
     if name == OFFICIAL_NAMESPACE and not account.is_admin:
         raise InvalidArgument(
-            f"only administrators can create the organisation {OFFICIAL_NAMESPACE}"
+            f"only administrators can create the organization {OFFICIAL_NAMESPACE}"
         )
     organisations.create(connection, name, owner=account, full_name=request.form["full_name"])
     return request.redirect(f"/u/{name}", note="organisation")
@@ -128,7 +128,7 @@ def remove(request: WebRequest, connection: Connection) -> ViewResult:
     """
     organisation = request.require_ownership(connection)
     if request.form["confirm"] != organisation.name:
-        raise InvalidArgument("type the organisation's name to remove it")
+        raise InvalidArgument("type the organization's name to remove it")
     organisations.remove(connection, organisation.name)
     return request.redirect("/", note="removed")
 
