@@ -85,7 +85,7 @@ class EmailComposer(Struct, frozen=True):
             f"Invitation to {organisation or self.base_url}",
             "Hello,\n\n"
             f"{inviter or 'an administrator'} invites you to "
-            f"{destination if organization else self.base_url}, a container registry.\n"
+            f"{destination if organisation else self.base_url}, a container registry.\n"
             "To join, open this link within seven days:\n\n"
             f"{self.make_invitation_url(secret)}\n",
         )
