@@ -113,7 +113,7 @@ PS = HostDependency(
 )
 APPARMOR_PARSER = HostDependency(
     "apparmor_parser",
-    "confines containers where the kernel has AppArmor (profile docker-default)",
+    "confines containers where the kernel has AppArmor",
     {"apt": "apparmor", "apk": "apparmor"},
     programs=("apparmor_parser",),
 )

@@ -83,7 +83,7 @@ def _check_container_and_disk(
             name="a container",
             status=FindingStatus.MISSING if error else FindingStatus.OK,
             found=error or f"started and stopped by {Path(runtime).name}",
-            why="the host's `true`, with namespaces and limits",
+            why="signals its own child, with namespaces, limits and any AppArmor profile",
             fix=NESTING_HINT if error and read_privileges().ids else "",
         )
     yield machine.check_disk(data_root, find_mount(data_root).fstype, probe_errors)

@@ -5,7 +5,8 @@
 An empty text means that the feature works. The probe uses the engine's own calls and rules: mounts
 below FOLDER (on the data root's file system), links, nftables rules, and a container of the host's
 files by RUNTIME. Mounts, links and rules disappear when the process exits; the caller removes
-FOLDER. The kernel may load modules, as it would for the engine.
+FOLDER. The kernel may load modules, as it would for the engine, and the default AppArmor profile
+remains loaded.
 
 An unprivileged account tries them as a rootless engine would.
 
@@ -40,6 +41,8 @@ from sampan.network.overlay.rules import render_mesh_table
 from sampan.network.overlay.vip_rules import make_full_table
 from sampan.network.ports.ruleset import IPV4, IPV6, render_table
 from sampan.runtime import rootless
+from sampan.runtime.sealed_programs import SealedPrograms
+from sampan.runtime.spec import apparmor
 from sampan.runtime.spec.supported_limits import find_unsupported
 
 # <linux/sched.h>
@@ -179,7 +182,7 @@ def try_balancing() -> None:
 
 
 def try_container(directory: Path, runtime: str) -> None:
-    """Run the host's `true` in a container, after mounting the cgroups that the engine would.
+    """Signal a child process in a container, after mounting the cgroups that the engine would.
 
     Raises OSError with the runtime's last error line, and TimeoutExpired.
     """
@@ -189,9 +192,14 @@ def try_container(directory: Path, runtime: str) -> None:
     libc.mount("/", bundle / "rootfs", "", libc.MS_BIND | libc.MS_REC)
     name = f"sampan-setup-{os.getpid()}"
     (bundle / "config.json").write_text(json.dumps(_render_config(name)))
+    # The container's AppArmor label depends on whether the runtime runs from a sealed copy.
+    programs = SealedPrograms()
+    sealed_fd = programs.find_sealed_fd(runtime)
     try:
         result = subprocess.run(
             [runtime, "--root", str(directory / "state"), "run", "--bundle", str(bundle), name],
+            executable=runtime if sealed_fd is None else f"/proc/self/fd/{sealed_fd}",
+            pass_fds=() if sealed_fd is None else (sealed_fd,),
             env={"PATH": os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
@@ -200,6 +208,7 @@ def try_container(directory: Path, runtime: str) -> None:
             check=False,
         )
     finally:
+        programs.close()
         mounts.unmount(bundle / "rootfs", lazy=True)
     if result.returncode:
         lines = result.stderr.decode(errors="replace").strip().splitlines()
@@ -207,20 +216,22 @@ def try_container(directory: Path, runtime: str) -> None:
 
 
 def _render_config(name: str) -> dict[str, object]:
-    """Return the OCI config of a test container that runs `true` in the cgroup `name`."""
+    """Return the OCI config of a test container in the cgroup `name`, and load its profile."""
     kinds = ("pid", "mount", "ipc", "uts", "network")
     unsupported = find_unsupported(CgroupLayout.detect())  # the engine leaves these out, too
     limits = {"Memory": ("memory", {"limit": 64 << 20}), "PidsLimit": ("pids", {"limit": 100})}
     resources = dict(limit for field, limit in limits.items() if field not in unsupported)
     cgroup_settings = {"cgroupsPath": f"/{name}", "resources": resources}
+    has_apparmor = apparmor.is_enabled() and not read_privileges().is_rootless
+    profile = apparmor.prepare_profile(None, privileged=False, supported=has_apparmor)
     return {
         "ociVersion": "1.0.0",
         "process": {
             "user": {"uid": 0, "gid": 0},
-            "args": ["true"],
+            "args": ["sh", "-c", "sleep 60 & kill $!"],
             "env": ["PATH=/usr/bin:/bin"],
             "cwd": "/",
-            "noNewPrivileges": True,
+            **({"apparmorProfile": profile} if profile else {}),
         },
         "root": {"path": "rootfs", "readonly": True},
         "mounts": [

@@ -49,9 +49,10 @@ def test_apparmor_status_is_read_from_the_kernel(tmp_path):
     assert not apparmor.is_loaded("docker", profiles)
 
 
-def test_the_profile_denies_access_to_the_kernel_crypto_api():
-    data = resources.files("sampan.runtime").joinpath("data/docker-default.apparmor")
-    assert "\n  deny network alg,\n" in data.read_text()
+@pytest.mark.parametrize("family", ["alg", "vsock"])
+def test_the_profile_denies_sockets_that_are_not_isolated(family):
+    data = resources.files("sampan.runtime").joinpath("data/sampan-default.apparmor")
+    assert f"\n  deny network {family},\n" in data.read_text()
 
 
 @pytest.fixture
@@ -62,14 +63,47 @@ def kernel(tmp_path, monkeypatch):
     write_script(tmp_path / "apparmor_parser", f"{note} >> {profiles}")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setattr(apparmor, "_PROFILES_FILE", profiles)
+    (tmp_path / "apparmor.d/abstractions").mkdir(parents=True)
+    monkeypatch.setattr(apparmor, "_POLICY_DIRECTORY", tmp_path / "apparmor.d")
     return profiles
 
 
-def test_the_default_profile_is_loaded_when_a_container_needs_it(kernel):
-    assert apparmor.prepare_profile(None, privileged=False, supported=True) == "docker-default"
-    assert kernel.read_text() == "docker-default (enforce)\n"
-    assert apparmor.prepare_profile(None, privileged=False, supported=True) == "docker-default"
-    assert kernel.read_text() == "docker-default (enforce)\n", "once"
+def prepare(requested=None, **options):
+    return apparmor.prepare_profile(requested, privileged=False, supported=True, **options)
+
+
+@pytest.mark.parametrize("requested", [None, "docker-default", "sampan-default"])
+def test_the_default_profile_is_loaded_once_when_a_container_needs_it(kernel, requested):
+    apparmor.refresh_profile()
+    assert not kernel.exists()
+    assert prepare(requested) == prepare(requested) == "sampan-default"
+    assert kernel.read_text() == "sampan-default (enforce)\n"
+
+
+def test_a_new_engine_replaces_its_own_profile_but_not_that_of_dockerd(kernel):
+    loaded = "docker-default (enforce)\nsampan-default (enforce)\n"
+    kernel.write_text(loaded)
+    (kernel.parent / "apparmor.d/other").write_text("profile docker-default-nginx {}\n")
+    apparmor.refresh_profile()
+    assert prepare() == "sampan-default"
+    assert kernel.read_text() == f"{loaded}sampan-default (enforce)\n"
+
+
+@pytest.mark.parametrize("name", ["docker-default", "sampan-default"])
+def test_a_customized_profile_is_used_and_not_replaced(kernel, name):
+    kernel.write_text(f"{name} (enforce)\n")
+    (kernel.parent / "apparmor.d/containers").write_text(f'# Stricter\nprofile "{name}" {{}}\n')
+    apparmor.refresh_profile()
+    assert prepare() == name
+    assert kernel.read_text() == f"{name} (enforce)\n"
+
+
+@pytest.mark.parametrize("name", ["docker-default", "sampan-default"])
+def test_containers_in_one_pid_namespace_get_the_same_default_profile(kernel, tmp_path, name):
+    kernel.write_text("docker-default (enforce)\n")
+    (tmp_path / "7/attr").mkdir(parents=True)
+    (tmp_path / "7/attr/current").write_text(f"crun//&{name} (mixed)\n")
+    assert prepare(pid_namespace=f"{tmp_path}/7/ns/pid") == name
 
 
 @pytest.mark.parametrize(
@@ -88,4 +122,4 @@ def test_a_profile_load_failure_is_reported_only_if_the_profile_was_requested(ke
     assert apparmor.prepare_profile(None, privileged=False, supported=True) == ""
     assert "no access" in caplog.text
     asked = apparmor.prepare_profile("docker-default", privileged=False, supported=True)
-    assert asked == "docker-default", "the runtime refuses it"
+    assert asked == "sampan-default", "the runtime refuses it"
