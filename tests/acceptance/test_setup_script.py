@@ -20,6 +20,26 @@ printf '%s\\n' 'Package: owners-server' 'Version: 1' 'Architecture: all' 'Mainta
     'Description: none' 'Conflicts: tini' >/package/DEBIAN/control
 dpkg-deb --build /package && dpkg -i /package.deb
 """
+# Holds each of apt's locks until the script has said that it waits for that lock. Meanwhile it
+# enables a service, as another installation would.
+INSTALL_WHILE_LOCKED = """
+python3 - <<'END'
+import fcntl, os, subprocess
+paths = "/var/lib/apt/lists/lock", "/var/lib/dpkg/lock-frontend", "/var/cache/apt/archives/lock"
+locks = [open(path, "w") for path in paths]
+for lock in locks:
+    fcntl.lockf(lock, fcntl.LOCK_EX)
+command = ["/sampan/scripts/install-packages", "tini"]
+script = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
+for lock in locks:
+    assert any(f"waiting for apt's lock {lock.name}" in line for line in script.stderr)
+    if lock.name.endswith("frontend"):
+        os.symlink("/bin/true", "/etc/systemd/system/other.service")
+    lock.close()
+print(script.stderr.read())
+assert script.wait() == 0
+END
+"""
 
 
 @pytest.fixture
@@ -44,6 +64,14 @@ def test_new_servers_are_neither_enabled_nor_running(shell):
     assert shell(LIST_ENABLED) == enabled
     assert "wants/caddy.service" in enabled
     assert set(shell("cat /proc/[0-9]*/comm").split()) <= {"sleep", "bash", "cat"}
+    shell("cmp /policy /usr/sbin/policy-rc.d")
+
+
+def test_the_installation_waits_for_each_apt_lock(shell):
+    shell(OWNERS_MACHINE)
+    shell(INSTALL_WHILE_LOCKED)
+    assert "Status: install ok installed" in shell("dpkg -s tini")
+    assert "other.service" in shell(LIST_ENABLED)
     shell("cmp /policy /usr/sbin/policy-rc.d")
 
 
