@@ -38,15 +38,15 @@ run_web() { # NAME PORT OPTION...
     quietly docker run -d --name "$1" -p "$2:80" --stop-signal KILL "${@:3}" busybox httpd -f -h /www
     await fetch "127.0.0.1:$2"
 }
-run_database() { # the machine's own PostgreSQL, which stops at once only on SIGINT
+run_database() { # the machine's own PostgreSQL, started through gosu as in the official image; it stops at once only on SIGINT
     local programs data
     programs=$(echo /usr/lib/postgresql/*/bin) data=$(echo /var/lib/postgresql/*/main)
     printf '%s\n' 'host all all 127.0.0.1/32 trust' >"$data/pg_hba.conf"
     printf '%s\n' "unix_socket_directories = ''" >"$data/postgresql.conf"
     quietly docker run -d --name db --restart always --stop-signal SIGINT --stop-timeout $grace_s \
-        -l com.docker.compose.project=shop -l com.docker.compose.service=db --user "$(id -u postgres):$(id -g postgres)" \
+        -l com.docker.compose.project=shop -l com.docker.compose.service=db \
         -v /usr:/usr:ro -v /lib:/lib:ro -v /lib64:/lib64:ro -v "$programs:/srv/bin:ro" -v "$data:/data" \
-        busybox "$programs/postgres" -D /data
+        busybox /usr/sbin/gosu postgres "$programs/postgres" -D /data
     await sql 'create table if not exists rows (name text)'
 }
 install_deb() { dpkg -i "$@" >/tmp/dpkg 2>&1 || fail "$(cat /tmp/dpkg)"; }
@@ -65,6 +65,7 @@ check_upgrade() { # from the last release's .deb: its containers run on, and are
     install_deb dist/sampan_*.deb
     equal "$(show .State.Pid old) $(fetch 127.0.0.1:8080)" "$pid hello"
     docker exec old sh -c 'echo upgraded >/proc/1/fd/1'
+    equal "$(sampan debug old cat /www/index.html </dev/null)" hello # it may have an older AppArmor profile
     quietly docker restart old
     await fetch 127.0.0.1:8080
     equal "$(docker logs old)" upgraded
@@ -110,6 +111,36 @@ check_limits() {
     docker run --name greedy -m 16m --memory-swap 16m busybox dd if=/dev/zero of=/dev/null bs=100M count=1 || true
     equal "$(show .State.OOMKilled greedy)" true
     clear_containers
+}
+
+# With 1, as on Ubuntu 26.04, the kernel stacks a container's AppArmor label. Debian 12 has no such setting.
+stack_labels() { sysctl -q -e "kernel.apparmor_restrict_unprivileged_unconfined=$1"; }
+can_signal() { docker exec "$1" sh -c 'sleep 60 >&- 2>&- & kill $!'; }
+check_apparmor() { # gosu needs signals; an outdated profile is reported, and replaced by the next engine
+    ensure_service
+    stack_labels 1
+    run_database
+    equal "$(show .AppArmorProfile db)" docker-default
+    grep -v 'signal (send' src/sampan/runtime/data/sampan-default.apparmor | apparmor_parser --replace --skip-cache
+    has "$(can_signal db 2>&1 || true)" "Permission denied"
+    has "$(sampan setup || true)" "These checks failed: a container."
+    systemctl restart sampan
+    can_signal db
+    quietly docker stop -t 120 db
+    equal "$(show .State.ExitCode db)" 0
+    has "$(docker logs db 2>&1)" "database system is shut down"
+    stack_labels 0
+    clear_containers
+}
+
+check_effects() { # the table of container options, with this system's runtimes
+    local stacked runtimes=/usr/bin/crun
+    # Debian 12's runc raises the soft limit on open files of an exec.
+    dpkg --compare-versions "$(dpkg-query -W -f '${Version}' runc)" lt 1.1.15 || runtimes+=" /usr/sbin/runc"
+    for stacked in 1 0; do
+        stack_labels $stacked
+        SAMPAN_TEST_RUNTIMES=$runtimes scripts/test tests/integration/runtime/test_effects.py -q --tb=short
+    done
 }
 
 check_rootless() { # an account's own engine has limits, as its service and from a shell

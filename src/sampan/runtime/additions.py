@@ -26,19 +26,18 @@ class SpecAdditions(BaseComponent, kw_only=True):
     ) -> None:
         """Add a time namespace, if supported, and the requested CDI devices to `spec`.
 
-        There is no time namespace in a user namespace or when joining a PID namespace. A rootless
+        There is no time namespace in a user namespace or with a shared PID namespace. A rootless
         engine drops the device cgroup rules of a container with CDI devices. `mount_destinations`
         are those of the container's own mounts. Raises Internal for an unresolvable CDI device, and
         Unsupported if the runtime cannot move a device's network interface.
         """
         linux = spec["linux"]
         in_user_namespace = "uidMappings" in linux or read_privileges().ids is not None
-        # crun 1.21 cannot create a time namespace after joining another PID namespace.
-        joins_pid_namespace = any(
-            namespace["type"] == "pid" and "path" in namespace for namespace in linux["namespaces"]
-        )
+        # With a time namespace, crun creates a PID namespace even if the spec has none, and fails
+        # after joining one.
+        has_new_pid_namespace = {"type": "pid"} in linux["namespaces"]
         wants_time_namespace = (
-            self.time_namespaces and not in_user_namespace and not joins_pid_namespace
+            self.time_namespaces and not in_user_namespace and has_new_pid_namespace
         )
         if wants_time_namespace and "time" in self._get_features(host).get("namespaces", ()):
             linux["namespaces"].append({"type": "time"})

@@ -66,6 +66,7 @@ def make_exec_request(spec: ExecSpec) -> dict[str, Any]:
         "stderr": spec.stderr,
         "rows": rows,
         "columns": columns,
+        "oom_score_adj": process.get("oomScoreAdj"),
     }
 
 

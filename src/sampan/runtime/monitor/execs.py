@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 
 OUTPUT_GRACE_S = 2.0  # how long after the exit to read a pipe that descendants keep open
+_OOM_SCORE_FILE = "/proc/self/oom_score_adj"
 
 
 def parse_streams(request: Request) -> frozenset[int]:
@@ -47,6 +48,18 @@ def parse_streams(request: Request) -> frozenset[int]:
 def parse_terminal_size(request: Request) -> tuple[int, int]:
     """Return the rows and columns of the request's terminal."""
     return int(str(request["rows"])), int(str(request["columns"]))
+
+
+def _swap_oom_score(score: object) -> int | None:
+    """Set the monitor's oom_score_adj and return the previous value; None if it is unchanged."""
+    if score is None:
+        return None
+    try:
+        previous = int(files.read(_OOM_SCORE_FILE))
+        files.write(_OOM_SCORE_FILE, str(score).encode())
+    except OSError:  # no reason to refuse the exec
+        return None
+    return previous
 
 
 class Exec:
@@ -90,13 +103,19 @@ class Exec:
             sock, streams=parse_streams(request), stdin=bool(request.get("stdin"))
         )
         root = ["--root", str(request["root"])] if request.get("root") else []
-        self._launcher.run(
-            [*root, "exec", "--detach", "--process", f"{os.getcwd()}/{self._spec_file}"],
-            [monitor.id],
-            on_started=self._on_started,
-            on_exit=self._on_exit,
-            realtime=self.stdio.terminal,
-        )
+        # crun ignores an exec's oomScoreAdj, so the process inherits the monitor's. With the
+        # service's -500, the kernel would kill the container's command instead of a larger exec.
+        own_score = _swap_oom_score(request.get("oom_score_adj"))
+        try:
+            self._launcher.run(
+                [*root, "exec", "--detach", "--process", f"{os.getcwd()}/{self._spec_file}"],
+                [monitor.id],
+                on_started=self._on_started,
+                on_exit=self._on_exit,
+                realtime=self.stdio.terminal,
+            )
+        finally:
+            _swap_oom_score(own_score)
 
     def _on_started(self, error: str | None) -> None:
         """Send the client the new process's pid, or the `error`, and start its output.
