@@ -72,7 +72,7 @@ def test_a_file_system_that_cannot_store_layers_is_refused(tmp_path):
     script = 'mount -t overlay overlay -o "$1" "$2" && exec "$3" setup --data-root "$2/data"'
     done = run("unshare", "-m", "sh", "-c", script, "sh", options, tmp_path / "merged", SAMPAN)
     assert done.returncode == 1
-    assert "No engine runs here. These checks failed: data root." in done.stdout
+    assert "This machine cannot run an engine. These checks failed: data root." in done.stdout
     assert re.search(r"\nmissing +data root .*overlay: mount: Invalid argument", done.stdout)
 
 

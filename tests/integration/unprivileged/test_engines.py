@@ -280,7 +280,7 @@ def test_slirp4netns_and_a_delegated_cgroup_work_without_leftovers():
 
 def test_setup_checks_the_account_and_adds_a_context(rootless):
     said = rootless.run("sampan", "setup", "--rootless").stdout
-    assert "An engine runs here." in said
+    assert "This machine can run an engine." in said
     assert rootless.host in rootless.run("sampan", "context", "inspect", "sampan-rootless").stdout
 
 

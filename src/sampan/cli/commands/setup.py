@@ -12,6 +12,7 @@ Each failed check states what the requirement is for and how to meet it.
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -20,15 +21,19 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.contexts import DOCKER_ENDPOINT, StoredContext
 from sampan.cli.output import Listing
+from sampan.cli.screen.line_width import wrap_words
+from sampan.cli.terminal import get_size
 from sampan.client.transport import DEFAULT_HOST
 from sampan.lib import dependencies, xdg
 from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.text.textfile import decode_object
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_dependencies
 from sampan.setup.inspection import EngineLocations, inspect_host, inspect_rootless
 from sampan.setup.service import InitSystem
 
 DEFAULT_DATA_ROOT = "/var/lib/sampan"  # the daemon's defaults
+DEFAULT_CONFIG_FILE = "/etc/sampan/daemon.json"
 DEFAULT_BRIDGE = "sampan0"
 ROOTLESS_CONTEXT = "sampan-rootless"  # name of the Docker context
 COLUMNS: dict[str, Any] = {
@@ -40,6 +45,8 @@ COLUMNS: dict[str, Any] = {
     "Remedy": ("REMEDY", lambda finding: finding.fix),
 }
 DEFAULT_COLUMNS = ("Status", "Name", "For", "Found", "Why")
+_APT_LOCK_ERROR = "E: Could not get lock "
+_APT_RETRY_INTERVAL_S = 2
 
 
 def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
@@ -55,20 +62,61 @@ def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
         return _set_up_rootless(context, flags)
     if flags.get_bool("service"):
         return _install_service(context, yes=flags.get_bool("yes"))
-    findings = _inspect_host(flags.get_text("data-root"))
+    data_root = _choose_data_root(context, flags, DEFAULT_CONFIG_FILE, DEFAULT_DATA_ROOT)
+    findings = _inspect_host(data_root)
     if flags.get_bool("install") and _install_packages(context, flags, findings):
-        findings = _inspect_host(flags.get_text("data-root"))
+        findings = _inspect_host(data_root)
     return 0 if _print_findings(context, flags, findings) else 1
 
 
-def _print_findings(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
-    """Print the findings, with advice for the default table; return whether an engine runs."""
+def _choose_data_root(context: Context, flags: Flags, config_file: str, default: str) -> str:
+    """Return the data root from --data-root, or else from daemon.json, or else `default`.
 
+    An unreadable daemon.json causes a warning.
+    """
+    if flags.is_set("data-root"):
+        return flags.get_text("data-root")
+    try:
+        settings = decode_object(Path(config_file).read_bytes())
+    except FileNotFoundError:
+        return default
+    except (OSError, ValueError) as error:
+        context.err(f"WARNING: cannot read data-root from {config_file}: {error}\n")
+        return default
+    return str(settings.get("data-root") or settings.get("graph") or default)  # its former name
+
+
+def _print_findings(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
+    """Print the findings, with advice for the default table; return whether an engine can run.
+
+    Without --format, a terminal that is too narrow for the table gets a list.
+    """
     format_text = flags.get_text("format")
-    context.out(Listing("setup.finding", COLUMNS, DEFAULT_COLUMNS).render(findings, format_text))
+    text = Listing("setup.finding", COLUMNS, DEFAULT_COLUMNS).render(findings, format_text)
+    if not format_text and 0 < get_size(1)[1] < max(map(len, text.splitlines())):
+        text = _format_list(findings)
+    context.out(text)
     if format_text in {"", "table"}:
         context.out(_format_advice(findings))
     return can_engine_run(findings)
+
+
+def _format_list(findings: Sequence[Finding]) -> str:
+    """Format the names of the passed checks, then each other finding with its purpose."""
+    indent = " " * 10
+    passed = [finding.name for finding in findings if finding.status is FindingStatus.OK]
+    lines = [f"{FindingStatus.OK:10}{', '.join(passed)}"] if passed else []
+    for finding in findings:
+        if finding.status is not FindingStatus.OK:
+            lines.append(f"{finding.status:10}{finding.name}: {finding.found}")
+            lines.append(f"{indent}({finding.why})")
+    return "".join(f"{_wrap_line(line, indent)}\n" for line in lines)
+
+
+def _wrap_line(line: str, indent: str = "") -> str:
+    """Wrap the line between words if the output is a terminal; `indent` starts further lines."""
+    columns = get_size(1)[1]
+    return "\n".join(wrap_words(line, columns, indent)) if columns else line
 
 
 def _set_up_rootless(context: Context, flags: Flags) -> int:
@@ -82,7 +130,8 @@ def _set_up_rootless(context: Context, flags: Flags) -> int:
         raise Exit(1, "setup --rootless must be run as the non-root user who will own the engine")
     environment = context.environment
     default_root = f"{xdg.find_base_directory('DATA', environment)}/sampan"
-    data_root = flags.get_text("data-root") if flags.is_set("data-root") else default_root
+    config_file = f"{xdg.find_base_directory('CONFIG', environment)}/sampan/daemon.json"
+    data_root = _choose_data_root(context, flags, config_file, default_root)
     if not _print_findings(
         context, flags, inspect_rootless(Path(data_root), dependencies.find_package_manager())
     ):
@@ -134,10 +183,10 @@ def _format_advice(findings: Sequence[Finding]) -> str:
     """Return the text below the table: a summary, the remedies and the install commands.
 
     Findings that a package fixes appear only in the install commands, one for missing and one for
-    optional packages.
+    optional packages. Remedies are not wrapped, so that their commands can be copied.
     """
 
-    lines = ["", _format_summary(findings)]
+    lines = ["", _wrap_line(_format_summary(findings))]
     for status in (FindingStatus.MISSING, FindingStatus.UNKNOWN, FindingStatus.OPTIONAL):
         lines += [
             f"  {finding.name} ({status}): {finding.fix}"
@@ -153,9 +202,9 @@ def _format_advice(findings: Sequence[Finding]) -> str:
 def _format_summary(findings: Sequence[Finding]) -> str:
     """Return a summary: an engine can run, or which checks failed or were inconclusive."""
     if can_engine_run(findings):
-        return "An engine runs here."
+        return "This machine can run an engine."
     if missing := [finding.name for finding in findings if finding.status is FindingStatus.MISSING]:
-        return f"No engine runs here. These checks failed: {', '.join(missing)}."
+        return f"This machine cannot run an engine. These checks failed: {', '.join(missing)}."
     unknown = [finding.name for finding in findings if finding.status is FindingStatus.UNKNOWN]
     return (
         "Cannot determine whether this machine can run an engine. These checks were inconclusive: "
@@ -214,12 +263,39 @@ def _run_package_manager(command: list[str]) -> None:
     `apt-get` is preceded by `apt-get update`. All output goes to stderr.
     """
 
-    steps = [["apt-get", "update"], command] if command[0] == "apt-get" else [command]
+    steps = [["apt-get", "update", "-qq"], command] if command[0] == "apt-get" else [command]
     for step in steps:
         sys.stdout.flush()
-        status = subprocess.run(step, check=False, stdout=sys.stderr).returncode
+        if step[0] == "apt-get":
+            status = _run_apt(step)
+        else:
+            status = subprocess.run(step, check=False, stdout=sys.stderr).returncode
         if status:
             raise Exit(1, f"{' '.join(step)}: exit status {status}")
+
+
+def _run_apt(command: list[str]) -> int:
+    """Run apt-get and return its exit status, waiting while another process holds an apt lock."""
+    # DPkg::Lock::Timeout would not cover the locks of the package lists and of the download cache.
+    # apt has one exit status for all errors, so its untranslated message has to tell them apart.
+    announced = ""
+    while True:
+        result = subprocess.run(
+            command,
+            check=False,
+            stdout=sys.stderr,
+            stderr=subprocess.PIPE,
+            errors="replace",
+            env=os.environ | {"LANGUAGE": "C"},
+        )
+        lock = result.stderr.partition(_APT_LOCK_ERROR)[2].partition("\n")[0]
+        if not result.returncode or not lock:
+            sys.stderr.write(result.stderr)
+            return result.returncode
+        if lock != announced:
+            sys.stderr.write(f"Waiting for apt's lock {lock}\n")
+            announced = lock
+        time.sleep(_APT_RETRY_INTERVAL_S)
 
 
 def _install_service(context: Context, *, yes: bool) -> int:
@@ -281,7 +357,9 @@ SETUP = Command(
         Flag("-a, --all", "With --install: also install optional packages"),
         Flag("--back", "Move everything that came from Docker back to dockerd"),
         Flag(
-            "--data-root string", "Where the engine would keep its state", default=DEFAULT_DATA_ROOT
+            "--data-root string",
+            "Where the engine would keep its state\n"
+            f"(default: from daemon.json, or {DEFAULT_DATA_ROOT})",
         ),
         Flag(
             "--docker-host string",

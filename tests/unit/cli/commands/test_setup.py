@@ -4,11 +4,12 @@ from functools import partial
 import pytest
 
 from sampan.cli.commands import setup as command
-from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
+from sampan.daemon.configuration.config import DEFAULT_CONFIG_FILE, DEFAULT_DATA_ROOT, DaemonConfig
 from sampan.daemon.instance import derive_instance
 from sampan.lib import dependencies
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus
+from support.programs import write_script
 
 lacking = partial(Finding, status=FindingStatus.MISSING, found="-", why="containers")
 RUNTIME = lacking(name="crun", dependency=dependencies.RUNTIME)
@@ -36,22 +37,64 @@ def ran(monkeypatch):
 
 def test_setup_defaults_match_the_daemon():
     assert str(DEFAULT_DATA_ROOT) == command.DEFAULT_DATA_ROOT
+    assert str(DEFAULT_CONFIG_FILE) == command.DEFAULT_CONFIG_FILE
     assert derive_instance(DaemonConfig()).bridge == command.DEFAULT_BRIDGE
 
 
 def test_a_host_that_meets_all_requirements(machine, sampan):
     machine.append([FINE, GIT])
     status, out, _ = sampan("setup")
-    assert (status, "An engine runs here." in out) == (0, True)
+    assert (status, "This machine can run an engine." in out) == (0, True)
     assert "optional packages:\n  apt-get install -y --no-install-recommends git\n" in out
 
 
 def test_a_host_with_a_missing_requirement(machine, sampan):
     machine.append([FINE, RUNTIME, VETH])
     status, out, _ = sampan("setup")
-    assert (status, "No engine runs here. These checks failed: crun, veth." in out) == (1, True)
+    assert status == 1
+    assert "This machine cannot run an engine. These checks failed: crun, veth." in out
     assert "veth (missing): a kernel with it" in out
     assert "missing packages:\n  apt-get install -y --no-install-recommends crun\n" in out
+
+
+@pytest.mark.parametrize(
+    ("settings", "flags", "checked"),
+    [
+        ('{"data-root": "/srv/data"}', "", "/srv/data"),
+        ('{"data-root": "/srv/data"}', "--data-root /mnt", "/mnt"),
+        ("{}", "", "/var/lib/sampan"),
+        ("{", "", "/var/lib/sampan"),
+    ],
+)
+def test_the_configured_data_root_is_checked(
+    monkeypatch, tmp_path, sampan, *, settings, flags, checked
+):
+    (tmp_path / "daemon.json").write_text(settings)
+    monkeypatch.setattr(command, "DEFAULT_CONFIG_FILE", str(tmp_path / "daemon.json"))
+    monkeypatch.setattr(command, "_inspect_host", lambda data_root: [lacking(name=data_root)])
+    _, out, err = sampan(f"setup {flags}")
+    assert f"These checks failed: {checked}." in out
+    assert ("cannot read data-root" in err) == (settings == "{")
+
+
+@pytest.mark.parametrize("columns", [40, 80])
+def test_the_findings_fit_a_narrow_terminal(machine, monkeypatch, sampan, columns):
+    monkeypatch.setattr(command, "get_size", lambda descriptor: (24, columns))
+    purpose = dependencies.RUNTIME.purpose
+    machine.append([FINE, lacking(name="crun", found="not installed", why=purpose)])
+    out = sampan("setup").out
+    assert max(map(len, out.splitlines())) <= columns
+    assert f"ok kernel missing crun: not installed ({purpose})" in " ".join(out.split())
+
+
+def test_apt_is_repeated_only_while_it_is_locked(monkeypatch, tmp_path, capfd):
+    lock = "/var/lib/apt/lists/lock. It is held by process 7 (apt-get)"
+    script = f"""echo >>"$0.calls"
+        [ $(wc -l <"$0.calls") = 3 ] && echo "E: other" >&2 && exit 100
+        echo "E: Could not get lock {lock}" >&2; exit 100"""
+    monkeypatch.setattr(command, "_APT_RETRY_INTERVAL_S", 0)
+    assert command._run_apt([str(write_script(tmp_path / "apt-get", script))]) == 100
+    assert capfd.readouterr().err == f"Waiting for apt's lock {lock}\nE: other\n"
 
 
 def test_json_has_one_object_a_line(machine, sampan):
