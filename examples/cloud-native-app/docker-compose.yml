@@ -8,7 +8,7 @@ services:
     depends_on:
       - mongodb
   mongodb:
-    image: mongo
+    image: mongo:7
     volumes:
       - tweets:/data/db
 volumes:

@@ -40,7 +40,7 @@ IMAGES = (
     "mysql/mysql-server:5.7",
     "docker.elastic.co/elasticsearch/elasticsearch-oss:6.1.1",
     "python:3-slim",
-    "mongo",
+    "mongo:7",
     "ubuntu",
     "ubuntu:14.04",
     "nginx",
