@@ -24,6 +24,7 @@ from sampan.network.model import DEFAULT_ADDRESS_POOLS, DnsDefaults, NetworkSett
 from sampan.network.service import NodeNetworking
 from sampan.runtime.monitor_client import share_dns_response
 from sampan.runtime.runtimes import OciRuntime, Runtimes
+from sampan.runtime.spec import apparmor
 from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.seccomp import SeccompPrograms
 from sampan.runtime.spec.spec_builder import build_default_sysctls
@@ -86,10 +87,13 @@ async def start_subsystems(core: Core, stack: AsyncExitStack) -> Subsystems:
     await tasks.start()
     stack.push_async_callback(tasks.close)
     volume_store = core.claims.users.store
+    host_limits = HostLimits.detect(layout)
+    if host_limits.apparmor:
+        await workers.run(apparmor.refresh_profile)
     return Subsystems(
         tasks=tasks,
         layout=layout,
-        host_limits=HostLimits.detect(layout),
+        host_limits=host_limits,
         runtimes=runtimes,
         network=network,
         volume_store=volume_store,

@@ -21,6 +21,7 @@ class _UnsavedSource(Struct, frozen=True):
     users: list[str]
     reason: str
     is_excluded: bool
+    is_new: bool = False
 
 
 class _BackupStatus(Struct, frozen=True):

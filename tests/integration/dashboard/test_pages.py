@@ -160,7 +160,7 @@ def test_a_wrong_address_is_explained(night, query, status, said):
 def test_the_safety_page_shows_backups_updates_jobs_snapshots_and_the_trash(night):
     page = night.served.read("safety")
     for pattern in (
-        "The last good backup is .* old",
+        "Some data is not backed up A restore recovers the state of",
         "1 volume or directory is not backed up",
         "backup complete",
         "unsaved ?late no backup has it yet scratch",

@@ -55,6 +55,7 @@ def columns(request):
 @pytest.fixture
 def open_terminal(engine, sampan, columns):
     engine.on("GET", "/_ping", b"OK", headers={HEADER: ",".join(FEATURES)})
+    engine.on("GET", "/containers/json", [])
     environment = {**os.environ, "DOCKER_HOST": engine.address, "DOCKER_CONFIG": str(sampan.home)}
     return lambda command: EmulatedTerminal([SAMPAN, *command.split()], environment, columns)
 

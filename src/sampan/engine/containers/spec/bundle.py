@@ -263,6 +263,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
                     security_options.find_value(host.SecurityOpt, "apparmor"),
                     privileged=host.Privileged,
                     supported=self.host_limits.apparmor,
+                    pid_namespace=namespaces.spec.pid,
                 ),
                 seccomp=profile,
                 devices=(*host_devices, *devices.list_mapped_devices(host.Devices or ())),
