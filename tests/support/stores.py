@@ -22,6 +22,7 @@ from sampan.engine.trash.rules import parse_limits
 from sampan.engine.trash.store import Trash
 from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.lib.concurrency.workers import Workers
+from sampan.logs.archive import LogArchive
 from sampan.oci import image_config
 from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
@@ -77,6 +78,7 @@ class ImageEngine:
             snapshots=self.snapshots,
             containers_dir=root / "containers",
             directory=root / ".trash",
+            logs=LogArchive(root / "logs"),
             limits=parse_limits({}),
             workers=self.workers,
         )

@@ -17,6 +17,7 @@ from sampan.engine.info import ObjectCounts
 from sampan.engine.trash.rules import parse_limits
 from sampan.engine.trash.store import Trash
 from sampan.lib.concurrency.workers import Workers
+from sampan.logs.archive import LogArchive
 from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
@@ -100,6 +101,7 @@ async def make_core(
         snapshots=storage.snapshots,
         containers_dir=instance.containers,
         directory=instance.volumes / ".trash",
+        logs=LogArchive(instance.data_root / "logs"),
         limits=parse_limits(config.trash),
         workers=workers,
     )

@@ -10,6 +10,7 @@ import json
 import logging
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from functools import cache
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
@@ -35,6 +36,7 @@ from sampan.daemon.subsystems import (
 )
 from sampan.daemon.swarm_backend import LazySwarm
 from sampan.engine.containers.run.rename import Renamer
+from sampan.engine.containers.symptoms import SymptomExaminer
 from sampan.engine.info import (
     EngineProperties,
     SystemInfo,
@@ -123,6 +125,7 @@ class Daemon:
         stack.push_async_callback(core.background.aclose)
 
         containers = ContainerWiring(core, subsystems, self._pull)
+        _register_diagnoser(core, subsystems, containers)
         host_sockets = await open_sockets(core, containers.sockets)
         await _block_unrestored(core)
         await containers.restore()
@@ -379,3 +382,32 @@ def _make_compose_routes(core: Core, containers: ContainerWiring) -> ComposeUpda
     renamer = Renamer(**core.shared, networking=containers.replacer.cutover.networking)
     updates = ComposeUpdates(**core.shared, replacer=containers.replacer, renamer=renamer)
     return ComposeUpdateRoutes(updates=updates, lister=containers.lister)
+
+
+def _register_diagnoser(core: Core, subsystems: Subsystems, containers: ContainerWiring) -> None:
+    """Register the diagnoser, whose modules are loaded on first use."""
+
+    @cache
+    def load() -> SymptomExaminer:
+        from sampan.engine.diagnosis.connections import ConnectionInspector
+        from sampan.engine.diagnosis.credentials import CredentialChanges
+        from sampan.engine.diagnosis.diagnoser import Diagnoser
+
+        credentials = CredentialChanges(
+            histories=containers.replacer.histories,
+            trash=core.trash,
+            volumes=subsystems.volume_store,
+            workers=core.shared["workers"],
+        )
+        return Diagnoser(
+            **core.shared,
+            rootfs=containers.rootfs,
+            images=core.storage.images,
+            volumes=subsystems.volume_store,
+            remapping=subsystems.remapping,
+            credentials=credentials,
+            connections=ConnectionInspector(**core.shared, network=subsystems.network),
+            logs=containers.lifecycle.logs,
+        )
+
+    core.shared["live"].load_diagnoser = load

@@ -45,7 +45,7 @@ class DiskMeter:
             trash = await self._engine.read("/trash", TrashReport)
             self.sizes = {title: totals[key]["TotalSize"] for key, title in _TITLES.items()}
             self.sizes["Build cache"] = totals["BuildCacheUsage"]["TotalSize"]
-            self.sizes["Trash"] = sum(entry.Size for entry in trash.Items)
+            self.sizes["Trash"] = sum(entry.Size for entry in trash.Items) + trash.LogSize
             self.measured_s = time.time()
             self.failure = ""
             delay_s = max(_MIN_INTERVAL_S, (time.monotonic() - start_s) * _INTERVAL_FACTOR)

@@ -6,14 +6,15 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
+import msgspec
 from msgspec import Struct
 
 from sampan.client.exchange import Response
 from sampan.dashboard.engine import EngineReader, attempt
-from sampan.errors import SampanError
+from sampan.errors import SampanError, Unsupported
 from sampan.lib.go.gotime import parse_ns
 from sampan.lib.units import NANOS
-from sampan.wire.recorder.records import RecordedFact, RunLine
+from sampan.wire.recorder.records import RecordedFact, RunLine, ServiceLogLine
 from sampan.wire.recorder.subjects import SubjectContainer
 from sampan.wire.stdcopy import Demultiplexer
 
@@ -58,17 +59,20 @@ async def read_logs(
     exits: Sequence[RecordedFact],
     search_text: str,
     *,
+    service: str = "",
     is_long: bool = False,
 ) -> list[ShownLog]:
     """Return the last lines with `search_text`: the containers', then each earlier run's.
 
     The search is literal and case-insensitive. Each log has up to 200 lines, or 2,000 with
     `is_long`. Errors become notes. An earlier run omits lines of the current log, and runs are
-    skipped once twice the limit is exceeded.
+    skipped once twice the limit is exceeded. The current log includes the retained logs of
+    `service`'s removed containers.
     """
     pattern = re.compile(f"({re.escape(search_text)})", re.IGNORECASE) if search_text else None
     limit = _MAX_LINES if is_long else _DEFAULT_LINES
-    logs = [await _read_current(engine, containers, pattern, limit)] if containers else []
+    current = await _read_current(engine, containers, service, pattern, limit)
+    logs = [current] if containers or current.lines else []
     seen = {(line.time_s, line.parts) for log in logs for line in log.lines}
     for exit_fact in exits:  # sequentially: each additional SSH connection is a login
         path = "/sampan/history/log"
@@ -90,6 +94,7 @@ async def read_logs(
 async def _read_current(
     engine: EngineReader,
     containers: Sequence[SubjectContainer],
+    service: str,
     pattern: re.Pattern[str] | None,
     limit: int,
 ) -> ShownLog:
@@ -98,7 +103,7 @@ async def _read_current(
     Reads at most eight containers, and searches 5,000 lines in total. Notes state these limits.
     """
     shown_containers = containers[:_MAX_REPLICAS]
-    tail = _SEARCHED_LINES // len(shown_containers) if pattern else limit
+    tail = _SEARCHED_LINES // max(1, len(shown_containers)) if pattern else limit
     notes = [
         f"The search covered the last {tail:,} lines and the saved logs of earlier runs."
     ] * bool(pattern)
@@ -124,13 +129,31 @@ async def _read_current(
             notes.append(f"{container.Name}: {error.message}")
             return []
 
-    lines = sorted(
-        chain(*await asyncio.gather(*map(read, shown_containers))), key=lambda line: line.time_s
-    )
+    lines = list(chain(*await asyncio.gather(*map(read, shown_containers))))
+    if service and len(lines) < limit:
+        removed = await attempt(_read_removed(engine, service, tail, pattern, limit))
+        if not isinstance(removed, SampanError):
+            lines += removed
+        elif not isinstance(removed, Unsupported):  # an older engine retains no logs
+            notes.append(f"Removed containers: {removed.message}")
+    lines.sort(key=lambda line: line.time_s)
     is_truncated = len(lines) >= limit
     if is_truncated:
         notes.append(f"Only the last {limit:,} lines are shown.")
     return ShownLog(None, lines[-limit:], notes, has_more=is_truncated and limit < _MAX_LINES)
+
+
+async def _read_removed(
+    engine: EngineReader, service: str, tail: int, pattern: re.Pattern[str] | None, limit: int
+) -> list[ShownLine]:
+    """Return the matching lines among the last `tail` of a service's removed containers."""
+
+    def parse(response: Response) -> list[ShownLine]:
+        lines = msgspec.json.Decoder(ServiceLogLine).decode_lines(response.read())
+        texts = (f"{line.Time} {line.Text}" for line in lines)
+        return _select_lines(texts, "(removed)", pattern, limit)
+
+    return await engine.fetch("/sampan/logs", parse, name=service, tail=tail, removed=1)
 
 
 def _split_lines(response: Response) -> Iterator[str]:

@@ -60,6 +60,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
             [] if selected_runs else containers,
             runs_to_read,
             search,
+            service=subject.Name if subject and not selected_runs else "",
             is_long="lines" in query,
         ),
     )

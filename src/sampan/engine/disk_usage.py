@@ -81,7 +81,9 @@ class DiskUsageMeter(StoreUser, kw_only=True):
         trash = self.sweeper.trash
         entries = [entry for entry in trash.list_entries() if entry.kind == kind]
         sizes = await self.workers.run(trash.measure_own, entries)
-        return trash.count_image_bytes() if kind == "image" else sum(sizes.values())
+        log_sizes = await self.workers.run(trash.logs.measure) if kind == "container" else {}
+        size_bytes = sum(sizes.values()) + sum(log_sizes.values())
+        return trash.count_image_bytes() if kind == "image" else size_bytes
 
     # --- images: blocks -------------------------------------------------------------------------
 

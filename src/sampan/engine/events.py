@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from sampan.engine.findings import ProblemWatch
     from sampan.logs.jsonfile import JsonLogRecord
     from sampan.runtime.task_spec import ExitStatus
-    from sampan.wire.recorder.records import Advice, Diagnosis
+    from sampan.wire.recorder.records import Advice, Diagnosis, EvidenceNote
 
 MAX_HISTORY = 1024  # dockerd keeps 256; clients ask with `since` for at least those
 _MAX_PENDING_NOTES = 10_000  # notes that the recorder hasn't consumed yet
@@ -64,6 +64,7 @@ class EventNote(Struct, frozen=True):
     container: "Container | None" = None
     run_exit: ContainerRunExit | None = None
     diagnosis: "Diagnosis | None" = None
+    evidence: "Sequence[EvidenceNote]" = ()
 
 
 class EventLog:
@@ -130,6 +131,11 @@ class EventLog:
         """Send the recorder a note about a container's failure, with the diagnosis if known."""
         event = EngineEvent("container", action, container.id, attributes)
         self._queue_note(EventNote(event, container, diagnosis=diagnosis))
+
+    def record_evidence(self, container: "Container", evidence: "Sequence[EvidenceNote]") -> None:
+        """Send the recorder the observations for a container's failure, which is reported next."""
+        event = EngineEvent("container", "evidence", container.id)
+        self._queue_note(EventNote(event, container, evidence=evidence))
 
     def record_exit(self, container: "Container", run_exit: ContainerRunExit) -> None:
         """Send the recorder a note about an exit; `container` is the record before the exit."""

@@ -27,6 +27,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 from sampan.linux.namespaces import NetnsFactory
+from sampan.linux.tcp_counters import TcpCounters, read_tcp_counters
 from sampan.network.bridge.sandbox import open_socket
 from sampan.network.dns.resolvers import DnsSockets, Resolvers, ResolverSettings, ShareAnswer
 from sampan.network.dns.table import NameTable
@@ -93,7 +94,7 @@ class NodeNetworking:
             _open_rootless_namespaces(settings.rootless_netns) if settings.rootless_netns else None
         )
         open_sandbox_socket = self._rootless.open_socket if self._rootless else open_socket
-        self._resolvers = Resolvers(self._names, self._call, open_sandbox_socket, share)
+        self.resolvers = Resolvers(self._names, self._call, open_sandbox_socket, share)
         self._relays = Relays(self._open_relay_listeners, relays_ipv4=not settings.rules)
         self._started = False
         self.warnings: tuple[str, ...] = ()  # for /info
@@ -148,7 +149,7 @@ class NodeNetworking:
             self._started = False
             await self._parts.repairer.aclose()
             await self._relays.aclose()
-            await self._resolvers.aclose()
+            await self.resolvers.aclose()
             await self._call(self._parts.close, remove=remove)
         self._thread.close()
 
@@ -250,9 +251,9 @@ class NodeNetworking:
 
         Without its own servers, the container uses the daemon's.
         """
-        await self._resolvers.stop(container_id)
+        await self.resolvers.stop(container_id)
         servers = tuple(sandbox.dns) or self._settings.dns.servers
-        self._resolvers.configure(
+        self.resolvers.configure(
             container_id, ResolverSettings(servers, visible=sandbox.iptables_visible)
         )
 
@@ -260,12 +261,15 @@ class NodeNetworking:
         """Return the path at which the container's network namespace is, or will be, mounted."""
         return self._settings.netns_root / container_id
 
+    async def read_tcp_counters(self, container_id: str) -> TcpCounters | None:
+        return await self._call(read_tcp_counters, self.get_sandbox_path(container_id))
+
     async def destroy_sandbox(self, container_id: str) -> None:
         """Remove the container's resolver, relays, links, ports, addresses and namespace.
 
         Also notifies the overlay attacher, and removes unused overlays that the swarm has dropped.
         """
-        await self._resolvers.forget(container_id)
+        await self.resolvers.forget(container_id)
         await self._relays.stop(container_id)
         await self._call(self._destroy_sandbox, container_id)
         if self.attacher:
@@ -309,7 +313,7 @@ class NodeNetworking:
         if sandbox is not None:
             await self._reset_resolver(container_id, sandbox)
         request = await self._assign_swarm_addresses(container_id, container_name, request)
-        dns_settings = self._resolvers.find_pending_settings(container_id)
+        dns_settings = self.resolvers.find_pending_settings(container_id)
 
         def join() -> tuple[SandboxEndpoint, DnsSockets | None]:
             """Do all work in one call, since each switch to the networking thread takes time."""
@@ -331,7 +335,7 @@ class NodeNetworking:
         endpoint, sockets = await self._call(join)
         if sockets is not None:
             try:
-                await self._resolvers.start(self._controller, container_id, sockets)
+                await self.resolvers.start(self._controller, container_id, sockets)
             except BaseException:
                 await self._call(self._controller.leave, container_id, endpoint.network_id)
                 raise
@@ -454,14 +458,14 @@ class NodeNetworking:
         await self._call(self._controller.restore, container_id, endpoints, ports)
         servers = tuple(dns) or self._settings.dns.servers
         dns_settings = ResolverSettings(servers, visible=iptables_visible, restored=True)
-        self._resolvers.configure(container_id, dns_settings)
-        self._resolvers.postponed[container_id] = endpoints
+        self.resolvers.configure(container_id, dns_settings)
+        self.resolvers.postponed[container_id] = endpoints
         await self._relays.ensure(container_id, ports)
 
     async def finish_restore(self) -> None:
         """Apply the stored topology, start DNS, and remove orphaned namespaces, rules and ports."""
         await self._applier.resume()
-        await self._resolvers.start_postponed(self._controller)
+        await self.resolvers.start_postponed(self._controller)
         await self._call(self._controller.remove_orphans)
         await self._call(self._parts.firewall.finish_restore)
         if self._rootless:

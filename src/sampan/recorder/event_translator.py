@@ -7,34 +7,35 @@ if a client's signal arrived just before it. Runs in a worker thread, one batch 
 import re
 import signal
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 
 from msgspec import Struct
 
 from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
 from sampan.engine.containers.kinds import JOB_RUN, ORDINARY, RESTORE_TEST, TASK
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, ROLE_RETIRED, Container
+from sampan.engine.diagnosis.environment_changes import EnvironmentTracker
 from sampan.engine.events import ContainerRunExit, EngineEvent, EventNote
 from sampan.lib.ids import shorten_id
 from sampan.lib.units import NANOS
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder import facts
+from sampan.recorder.exits import (
+    ATTRIBUTION_WINDOW_NS,
+    SIGKILL_EXIT_CODE,
+    describe_unrequested_exit,
+    format_memory_limit,
+)
 from sampan.recorder.facts import find_subject, make_command, sanitize_line
 from sampan.runtime.restart import decide_at_daemon_start
 from sampan.wire.extensions.labels import ALERTS, TRASH
-from sampan.wire.recorder.formatting import format_bytes, format_rough_duration
-from sampan.wire.recorder.records import RecordedFact
+from sampan.wire.recorder.records import EvidenceNote, RecordedFact
 
 BACKUP_SUBJECT = "the backup"
 RESTORE_TEST_SUBJECT = "the restore test"
-# An exit this soon after a signal or OOM event is attributed to it.
-_ATTRIBUTION_WINDOW_NS = 30 * NANOS
 _MAX_STOP_NS = 3600 * NANOS  # an older stop signal counts as ignored
-_SHORT_RUN_S = 10  # repeated shorter runs are a crash loop with any status
-_SIGKILL_EXIT_CODE = 128 + signal.SIGKILL
+_MAX_PENDING_EVIDENCE = 256
 _TERMINATING_SIGNALS = {signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM}
 _MAX_DATA_LENGTH = 1000  # of the text that lists a failed update's volumes and snapshots
-_NEW_CONTAINER_SUFFIX = " (the new container)"
 _START_ERROR_PREFIX = re.compile(r"^.*(start container process|on endpoint \S+ \(\w+\)): ")
 _ENGINE_STOP_REASONS = {HEALTH_CHECK, SHUTDOWN}
 _SIMPLE_ACTIONS = {
@@ -125,6 +126,8 @@ class EventTranslator:
         self._stop_timeouts: dict[str, EventNote] = {}  # of runs that are about to be killed
         self._job_exits: dict[str, RecordedFact] = {}  # of each job's last container
         self._health_checked: set[str] = set()  # updates' new containers that had a health check
+        self._evidence: dict[str, Sequence[EvidenceNote]] = {}  # for each container's next failure
+        self.environments = EnvironmentTracker()
 
     def translate(self, note: EventNote) -> FactEntry | None:
         """Return the timeline fact for a note, or None if it has none.
@@ -141,6 +144,9 @@ class EventTranslator:
         if event.action == "stop_timed_out":
             self._stop_timeouts[container.id] = note
             return None
+        if note.evidence:
+            self._hold_evidence(container, note.evidence)
+            return None
         subject = find_subject(container)
         timeout = self._stop_timeouts.pop(container.id, None) if note.run_exit else None
         description = (
@@ -151,6 +157,9 @@ class EventTranslator:
         if description is None:
             return None
         is_update = description[0] == facts.UPDATE_FAILED  # whose log lines are the new container's
+        identifier = event.attributes.get("new", "") if is_update else container.id
+        if is_update:
+            self.environments.track(container)  # the old container remains
         fact = RecordedFact(
             Subject=subject,
             Kind=description[0],
@@ -159,11 +168,12 @@ class EventTranslator:
             Detail=description[2],
             Quote=self._find_quote(note, description[0]),
             Container=facts.get_name(container),
-            ContainerId=event.attributes.get("new", "") if is_update else container.id,
+            ContainerId=identifier,
             Former=_find_previous_subject(container, event),
             Command=make_command("why", subject),
             Diagnosis=(timeout or note).diagnosis,
             IsAutoRemoved=container.auto_remove,
+            Notes=self._take_evidence(identifier, description[0]),
         )
         if fact.Former:
             self._swap_image(subject, read_image_version(container))
@@ -175,6 +185,21 @@ class EventTranslator:
             note.run_exit.lines if note.run_exit else None,
             is_down=is_update and bool(event.attributes.get("down")),
         )
+
+    def _hold_evidence(self, container: Container, evidence: Sequence[EvidenceNote]) -> None:
+        if container.control_labels.get(TRASH) == "false":
+            evidence = [note.drop_quote() for note in evidence]
+        self._evidence[container.id] = evidence
+        if len(self._evidence) > _MAX_PENDING_EVIDENCE:
+            del self._evidence[next(iter(self._evidence))]
+
+    def _take_evidence(self, identifier: str, kind: str) -> tuple[EvidenceNote, ...]:
+        """Return the held evidence for a failure, and discard it when another run starts."""
+        if kind in {*facts.CRASH_KINDS, facts.UPDATE_FAILED}:
+            return tuple(self._evidence.pop(identifier, ()))
+        if kind in {facts.STARTED, facts.RESTARTED}:
+            self._evidence.pop(identifier, None)
+        return ()
 
     def _find_quote(self, note: EventNote, kind: str) -> str:
         """Return the part of a fact's detail that may hold a health check's output, or "".
@@ -245,7 +270,7 @@ class EventTranslator:
         if action == "start" and event.cause.reason == RESTART_POLICY:
             return facts.RESTARTED, "was started", actor_text
         if action == "oom":
-            return facts.MEMORY, "ran out of memory", _format_memory_limit(container)
+            return facts.MEMORY, "ran out of memory", format_memory_limit(container)
         return (
             (*_SIMPLE_ACTIONS[action], actor_text)
             if action in _SIMPLE_ACTIONS and not container.replacement
@@ -258,11 +283,13 @@ class EventTranslator:
         """Describe a creation as rollback, update or plain creation; store the new image."""
         new = read_image_version(container)
         old = self._swap_image(subject, new)
+        if variables := sanitize_line(", ".join(self.environments.track(container))):
+            actor_text += f", which changed {variables} in its environment"
         if old and container.kind is not RESTORE_TEST:
             if self._is_rollback(container, old.container_id):
                 change = format_image_change(old, new, is_rollback=True)
                 return facts.UPDATED, "was rolled back", f" {change}{actor_text}"
-            if old.id != new.id:
+            if old.id != new.id or variables:
                 return facts.UPDATED, "was updated", f" {format_image_change(old, new)}{actor_text}"
         return facts.CREATED, "was created", f" from {new.name}{actor_text}"
 
@@ -280,7 +307,7 @@ class EventTranslator:
         signal_number = int(kill_event.attributes["signal"]) if kill_event else 0
         is_new = container.replacement and container.replacement.role != ROLE_RETIRED
         age_ns = exited_ns - kill_event.time_ns if kill_event else 0
-        is_signalled = age_ns < _ATTRIBUTION_WINDOW_NS and (
+        is_signalled = age_ns < ATTRIBUTION_WINDOW_NS and (
             signal_number in _TERMINATING_SIGNALS or (signal_number and code == 128 + signal_number)
         )
         if is_signalled or (end.is_requested and age_ns < _MAX_STOP_NS):
@@ -288,12 +315,12 @@ class EventTranslator:
                 f" by {sanitize_line(kill_event.cause.describe())}" if kill_event else " on request"
             )
             summary = "was killed" if signal_number == signal.SIGKILL else "was stopped"
-            if timeout and code == _SIGKILL_EXIT_CODE:
+            if timeout and code == SIGKILL_EXIT_CODE:
                 seconds = timeout.event.attributes["seconds"]
                 summary = "was stopped"
                 actor_text += f", and was killed because it did not exit within {seconds} s"
             return (
-                (facts.SUCCESSOR_EXITED, summary, actor_text + _NEW_CONTAINER_SUFFIX)
+                (facts.SUCCESSOR_EXITED, facts.NEW_CONTAINER + summary, actor_text)
                 if is_new
                 else (facts.STOPPED, summary, actor_text)
             )
@@ -306,14 +333,11 @@ class EventTranslator:
                 stopped_by_user=False,
             )
             detail = ": its exit wasn't recorded, as happens when the machine goes down"
-            return facts.OTHER if decision.restart else facts.EXITED, "was found down", detail
-        kind, summary, detail = _describe_unrequested_exit(container, end)
+            return facts.OTHER if decision.restart else facts.EXITED, facts.FOUND_DOWN, detail
+        kind, summary, detail = describe_unrequested_exit(container, end)
         if container.replacement:
-            return (
-                facts.SUCCESSOR_EXITED,
-                summary,
-                detail + (_NEW_CONTAINER_SUFFIX if is_new else " (the old container)"),
-            )
+            role = facts.NEW_CONTAINER if is_new else facts.OLD_CONTAINER
+            return facts.SUCCESSOR_EXITED, role + summary, detail
         return kind, summary, detail
 
     def _translate_non_container(self, event: EngineEvent) -> RecordedFact | None:
@@ -328,6 +352,7 @@ class EventTranslator:
         summary = attributes.get("what", "failed" if action == "open" else "succeeded")
         reason = attributes.get("error") or attributes.get("detail", "")
         command = attributes.get("command", "")
+        run = None
         if event.type == "backup" and (reason or action in {"save", "test"}):
             subject = RESTORE_TEST_SUBJECT if "test" in action else BACKUP_SUBJECT
             command = "sampan backup ls"
@@ -355,6 +380,7 @@ class EventTranslator:
             Detail=reason and f": {sanitize_line(reason)}",
             ContainerId=attributes.get("container", ""),
             Command=command,
+            Notes=run.Notes if run and run.ContainerId == attributes.get("container") else (),
         )
 
 
@@ -382,7 +408,9 @@ def _describe_note(container: Container, event: EngineEvent) -> _Description | N
     if event.action == "update_failed":
         old = read_image_version(container)
         new = ImageVersion(attributes.get("image", old.name), attributes.get("image_id", ""))
-        change = "" if new.name == old.name and not new.id else f" {format_image_change(old, new)}"
+        is_rollback = bool(attributes.get("rollback"))
+        is_same = new.name == old.name and not new.id
+        change = "" if is_same else f" {format_image_change(old, new, is_rollback=is_rollback)}"
         state = (
             "the service was left down" if attributes.get("down") else "the old version was kept"
         )
@@ -391,7 +419,8 @@ def _describe_note(container: Container, event: EngineEvent) -> _Description | N
             detail += (
                 f"; data after the update: {sanitize_line(attributes['data'], _MAX_DATA_LENGTH)}"
             )
-        return facts.UPDATE_FAILED, f"failed to update{change}", detail
+        action = "roll back" if is_rollback else "update"
+        return facts.UPDATE_FAILED, f"failed to {action}{change}", detail
     if event.action != "health" or container.replacement or container.state.manually_stopped:
         return None
     if attributes["status"] != HEALTH_UNHEALTHY:
@@ -411,7 +440,7 @@ def _describe_failed_start(container: Container, attributes: Mapping[str, str]) 
     if hint := attributes.get("hint"):
         detail += f" ({sanitize_line(hint)})"
     if container.replacement:
-        return facts.SUCCESSOR_EXITED, "failed to start", detail + _NEW_CONTAINER_SUFFIX
+        return facts.SUCCESSOR_EXITED, f"{facts.NEW_CONTAINER}failed to start", detail
     return facts.START_FAILED, "failed to start", detail
 
 
@@ -419,50 +448,3 @@ def _read_health_output(container: Container, attributes: Mapping[str, str]) -> 
     """Return the event's `output` as one line of up to 200 characters; "" with `trash: false`."""
     is_private = container.control_labels.get(TRASH) == "false"
     return "" if is_private else sanitize_line(attributes["output"].strip(), 200)
-
-
-def _describe_unrequested_exit(container: Container, end: ContainerRunExit) -> _Description:
-    """Return kind, summary and detail of an exit that was not requested.
-
-    Status 0 is FINISHED, unless the container keeps restarting after runs under 10 s. An exit
-    within 30 s of an OOM kill is OOM; any other is EXITED.
-    """
-    status = end.status
-    code = end.status.code
-    run_s = (status.exited_ns - container.state.started_ns) / NANOS
-    is_restarted = container.host.RestartPolicy.Name in {"always", "unless-stopped"}
-    is_looping = is_restarted and run_s < _SHORT_RUN_S and container.restart_count > 1
-    if not (code or is_looping):
-        return facts.FINISHED, "finished", " with status 0"
-    detail = f" with status {code}"
-    with suppress(ValueError):
-        detail += f" ({signal.Signals(code - 128).name})"
-    if (
-        status.oom_killed
-        and status.exited_ns - (status.oom_ns or status.exited_ns) < _ATTRIBUTION_WINDOW_NS
-    ):
-        limit = container.host.Memory
-        if code != _SIGKILL_EXIT_CODE:
-            return (
-                facts.OOM,
-                "exited",
-                f"{detail} after running out of memory{_format_memory_limit(container)}",
-            )
-        if limit and status.oom_at_limit:
-            detail = f" for exceeding its memory limit of {format_bytes(limit)}"
-            return facts.OOM, "was killed", detail
-        return (
-            facts.OOM,
-            "was killed",
-            f" because memory ran out{_format_memory_limit(container)}",
-        )
-    age = (
-        f"{format_rough_duration(run_s)} after its start" if run_s >= 1 else "right after its start"
-    )
-    return facts.EXITED, "exited", f"{detail}, {age}"
-
-
-def _format_memory_limit(container: Container) -> str:
-    """Return " (its limit is SIZE)" or " (it has no limit of its own)"."""
-    limit = container.host.Memory
-    return f" (its limit is {format_bytes(limit)})" if limit else " (it has no limit of its own)"

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from sampan.engine.containers import kinds
 from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding
+from sampan.wire.recorder.arguments import hide_arguments
 from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.formatting import format_fact_sentence, format_rough_duration
 from sampan.wire.recorder.records import RecordedFact
@@ -49,6 +50,10 @@ CRASH_LOOP_THRESHOLD = 3
 RECOVERED = "recovered"  # the `Ending` of a problem whose subject runs
 DISMISSED = "dismissed"  # the `Ending` of a problem that a user dismissed
 QUOTING_KINDS = (UNHEALTHY, UPDATE_FAILED, RESOLVED)  # the kinds that may hold a container's output
+# Prefixes of `What` that distinguish the two containers of an update.
+OLD_CONTAINER = "(old container) "
+NEW_CONTAINER = "(new container) "
+FOUND_DOWN = "was found down"  # the `What` of an exit that no monitor observed
 FAILING_CHECK_DETAIL = ": its health check fails"
 
 _CONTROL_CODES = (*range(32), *range(127, 160))
@@ -170,6 +175,17 @@ def drop_quote(fact: RecordedFact) -> RecordedFact:
     if fact.Quote:
         return replace(fact, Detail=fact.Detail.replace(fact.Quote, "…"), Quote="", Text="")
     return fact
+
+
+def drop_arguments(fact: RecordedFact) -> RecordedFact:
+    """Return the fact, and the problem that it resolves, without a quoted command line."""
+    return replace(
+        fact,
+        Detail=hide_arguments(fact.Detail),
+        Quote=hide_arguments(fact.Quote),
+        Text=hide_arguments(fact.Text),
+        Problem=fact.Problem and drop_arguments(fact.Problem),
+    )
 
 
 def get_name(container: Container) -> str:

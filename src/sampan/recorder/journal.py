@@ -90,6 +90,9 @@ class RecorderJournal:
         An exit is lost if it has no record and happened no earlier than a minute before the last
         record.
         """
+        for container in containers:
+            if not container.replacement:
+                self._translator.environments.track(container)
         query = self.store.query
         known_subjects = {
             name for (name,) in query("SELECT name FROM subjects WHERE image NOT NULL")

@@ -1,10 +1,13 @@
 """Find the subject that a user means by a name. Blocks."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from difflib import get_close_matches
+from pathlib import PurePosixPath
 
+from sampan.engine.containers.record import Container
 from sampan.errors import InvalidArgument, NotFound
 from sampan.recorder.store import RecorderStore
+from sampan.wire.extensions.labels import COMPOSE_PREFIX
 
 _SELECT_NAMES = "SELECT name FROM subjects WHERE"
 _SEARCHES = (
@@ -54,6 +57,29 @@ def resolve_subject(store: RecorderStore, problems: Collection[str], text: str) 
     raise NothingRecorded(
         text, "".join(get_close_matches(text.lower(), candidates, 1, _MIN_SIMILARITY))
     )
+
+
+def list_directory_projects(containers: Iterable[Container], directory: str) -> set[str]:
+    """Return the projects that were deployed from a client's directory, or its nearest parent.
+
+    Without such containers, as after `down`, returns Compose's default name for the directory.
+    """
+    projects: dict[str, set[str]] = {}
+    for container in containers:
+        origin = container.explicit_labels.get(f"{COMPOSE_PREFIX}project.working_dir", "")
+        projects.setdefault(origin, set()).add(container.project)
+    path = PurePosixPath(directory)
+    for candidate in map(str, (path, *path.parents)):
+        if candidate in projects:
+            return projects[candidate]
+    return {path.name.lower()}
+
+
+def find_project_service(store: RecorderStore, projects: Iterable[str], service: str) -> str:
+    """Return the subject of a service that exactly one of the projects has, or ""."""
+    subjects = [f"{project}/{service}" for project in projects]
+    recorded = [subject for subject in subjects if store.query(_SEARCHES[0], subject)]
+    return recorded[0] if len(recorded) == 1 else ""
 
 
 def list_services(store: RecorderStore, project: str) -> list[str]:

@@ -3,11 +3,14 @@
     GET /sampan/status;  GET /sampan/subjects
     GET /sampan/history?name=&since=&until=&limit=    a timeline with its last `limit` facts;
                                                       with `near=1` also for a misspelt name
+    GET /sampan/logs?name=&since=&until=&tail=        merged logs as JSON lines; `name` repeats;
+                                                      with `removed=1` only of removed containers
     GET /sampan/history/log?name=&number=             a run's saved log lines; by default the last
     GET /sampan/load?name=&since=&until=&points=      `name` repeats; without it, all subjects
     GET, POST, DELETE /sampan/alerts?id=              receivers;  POST /sampan/alerts/test?id=
     POST /sampan/alerts/dismiss?name=                 dismisses a problem
 
+With `directory`, history and logs prefer the services of that client directory's project.
 Handlers flush before reading, so responses include all events. Their code is loaded on demand.
 """
 
@@ -19,6 +22,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.engine.backups.coverage import BackupCoverage
+from sampan.engine.containers.io.logs import LogSelection
 from sampan.engine.domains.targets import list_domains
 from sampan.engine.events import EngineEvent
 from sampan.errors import InvalidArgument, Unavailable
@@ -29,8 +33,10 @@ from sampan.recorder.delivery import AlertReceiver
 from sampan.recorder.facts import find_subject
 from sampan.recorder.recorder import Recorder
 from sampan.server.call import EngineCall
+from sampan.server.routers.container_io import parse_tail, read_timestamp_ns
 from sampan.server.routers.events import parse_timestamp_ns
 from sampan.server.routes import EngineRoute, json_route, with_body
+from sampan.server.streams import send_bytes
 from sampan.wire.recorder.records import ReceiverRequest
 
 _MAX_POINTS = 1500
@@ -52,6 +58,7 @@ class RecorderRouter(BaseComponent, kw_only=True):
             EngineRoute("GET", "/sampan/subjects", self._list_subjects),
             json_route("GET /sampan/history", self._get_timeline),
             json_route("GET /sampan/history/log", self._read_log),
+            EngineRoute("GET", "/sampan/logs", self._send_logs),
             EngineRoute("GET", "/sampan/load", self._get_load),
             json_route("GET /sampan/alerts", lambda _: alerts.describe()),
             json_route("POST /sampan/alerts", with_body(ReceiverRequest, add), 201),
@@ -60,7 +67,7 @@ class RecorderRouter(BaseComponent, kw_only=True):
             json_route("POST /sampan/alerts/test", lambda call: alerts.test(call.text("id"))),
         ]
 
-    async def _find_subject(self, text: str) -> str:
+    async def _find_subject(self, text: str, directory: str = "") -> str:
         """Flush, then return the subject of a name, id or domain; swarm names count too.
 
         A domain yields its open problem's subject, or else its service. Raises NothingRecorded, or
@@ -71,8 +78,19 @@ class RecorderRouter(BaseComponent, kw_only=True):
         container = recorder.registry.find(text) if "/" not in text else None
         if container and (text == container.name or len(text) >= SHORT_ID_LENGTH):
             return find_subject(container)
-        from sampan.recorder.names import NothingRecorded, resolve_subject
+        from sampan.recorder.names import (
+            NothingRecorded,
+            find_project_service,
+            list_directory_projects,
+            resolve_subject,
+        )
 
+        if directory:
+            projects = list_directory_projects(recorder.registry.list(), directory)
+            store = recorder.journal.store
+            with suppress(Unavailable):  # an open problem is found without the database
+                if local := await recorder.workers.run(find_project_service, store, projects, text):
+                    return local
         problems = recorder.problems.list_visible()
         if serving := [
             member for member in recorder.registry.list() if text in list_domains(member)
@@ -125,11 +143,11 @@ class RecorderRouter(BaseComponent, kw_only=True):
         await self.recorder.refresh()  # for the findings that concern the subject
         is_guess = False
         try:
-            subject = await self._find_subject(call.text("name"))
+            subject = await self._find_subject(call.text("name"), call.text("directory"))
         except NothingRecorded as error:
             if not (error.nearest and call.flag("near")):
                 raise
-            subject = await self._find_subject(error.nearest)
+            subject = await self._find_subject(error.nearest, call.text("directory"))
             is_guess = True
         since_s, until_s = _read_span(call)
         timeline = await self.recorder.open_timelines().build(subject, since_s, until_s)
@@ -143,7 +161,25 @@ class RecorderRouter(BaseComponent, kw_only=True):
         name = call.text("name")
         number = min(abs(call.integer("number") or 0), 2**62)
         read = self.recorder.open_timelines().read_log
-        return await self.recorder.workers.run(read, await self._find_subject(name), name, number)
+        subject = await self._find_subject(name, call.text("directory"))
+        return await self.recorder.workers.run(read, subject, name, number)
+
+    async def _send_logs(self, call: EngineCall) -> web.StreamResponse:
+        """Stream the logs of the named services' current and removed containers, in time order."""
+        from sampan.engine.trash.service_logs import ServiceLogs
+
+        logs = ServiceLogs(self.recorder.logs, self.recorder.trash.logs)
+        services = [
+            logs.find_service(name) or await self._find_subject(name, call.text("directory"))
+            for name in call.texts("name")
+        ]
+        selection = LogSelection(
+            tail=parse_tail(call.text("tail")),
+            since_ns=read_timestamp_ns(call, "since"),
+            until_ns=read_timestamp_ns(call, "until"),
+        )
+        chunks = logs.read(services, selection, only_removed=call.flag("removed"))
+        return await send_bytes(call, chunks, "application/x-ndjson")
 
     async def _get_load(self, call: EngineCall) -> web.Response:
         """Reply with the LoadReport; the defaults are 60 points and the last hour.

@@ -5,7 +5,6 @@ subject recovered and was then stopped, the headline is the last operation on th
 update is no longer the headline once a later deploy has replaced the container.
 """
 
-import re
 import time
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,10 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.engine.containers.io.logs import ContainerLogs
-from sampan.engine.containers.kinds import JOB_RUN, TASK
-from sampan.engine.containers.live import LiveContainers
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.symptoms import SymptomKind, find_symptom
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history.histories import ProjectHistories
@@ -30,7 +26,9 @@ from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import shorten_id
 from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS
+from sampan.logs.excerpt import make_excerpt, strip_colors
 from sampan.recorder import facts, names, traffic
+from sampan.recorder.evidence import add_evidence, can_start_help
 from sampan.recorder.facts import (
     ENDING_KINDS,
     Problem,
@@ -42,8 +40,9 @@ from sampan.recorder.facts import (
 from sampan.recorder.messages import QueuedMessage, make_message
 from sampan.recorder.store import RecorderStore, decode_row
 from sampan.wire.extensions.labels import TRASH
+from sampan.wire.recorder.arguments import hide_arguments
 from sampan.wire.recorder.formatting import format_rough_duration
-from sampan.wire.recorder.records import Advice, Diagnosis, RecordedFact, RunLine, SubjectTimeline
+from sampan.wire.recorder.records import Advice, RecordedFact, RunLine, SubjectTimeline
 from sampan.wire.recorder.subjects import is_service
 
 DAY_S = 86400
@@ -61,9 +60,7 @@ _CONTEXT_KINDS_SQL = {
     facts.REMOVED: f"'{facts.STOPPED}', '{facts.FINISHED}'",
     facts.UPDATE_FAILED: "''",
 }
-_START_KINDS = frozenset({facts.STARTED, facts.RESTARTED})
-_MAX_REPLICAS = 3  # to diagnose; replicas have the same configuration
-_ANSI_ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+_MAX_READ_LINES = 200
 
 
 class Timelines(BaseComponent):
@@ -135,8 +132,7 @@ class Timelines(BaseComponent):
             )
         if not until_s:
             timeline = replace(timeline, Related=self._list_related(subject))
-        diagnosis = await _choose_diagnosis(timeline, [] if until_s else members, self.logs.live)
-        timeline = replace(timeline, Diagnosis=diagnosis)
+        timeline = await add_evidence(timeline, [] if until_s else members, self.logs.live)
         outages: list[RecordedFact] = []
         if domains := traffic.list_subject_domains(subject, members):
             args = self.store, domains, timeline.Facts, min(end_s, time.time())
@@ -153,9 +149,12 @@ class Timelines(BaseComponent):
         current = self.logs.registry.find(headline.ContainerId or "/")
         if current and headline.Since and current.state.started_ns < headline.Time * NANOS:
             texts = texts or [
-                record.log for record in await self.logs.read_last(current, _MAX_SHOWN_LINES)
+                record.log for record in await self.logs.read_last(current, _MAX_READ_LINES)
             ]
-        lines = [sanitize_line(_ANSI_ESCAPES.sub("", text)) for text in texts[-_MAX_SHOWN_LINES:]]
+        shown = (
+            make_excerpt(texts, _MAX_SHOWN_LINES) if headline.Since else texts[-_MAX_SHOWN_LINES:]
+        )
+        lines = [sanitize_line(strip_colors(text)) for text in shown]
         advice = list(self._advise(timeline, headline, members))
         return _add_facts(replace(timeline, Lines=lines, Advice=advice), outages)
 
@@ -308,17 +307,9 @@ class Timelines(BaseComponent):
     def _advise_on_restart(
         self, timeline: SubjectTimeline, headline: RecordedFact, members: Sequence[Container]
     ) -> Iterator[Advice]:
-        """Yield advice to start a stopped container, restore it from the trash, or omit `--rm`.
-
-        A start isn't advised while a certain diagnosis says that something must be fixed first.
-        """
+        """Yield advice to start a stopped container, restore it from the trash, or omit `--rm`."""
         is_stopped = len(members) == 1 and not members[0].state.running
-        needs_fix = (
-            headline.Kind != facts.STOPPED
-            and timeline.Diagnosis
-            and not timeline.Diagnosis.IsLikely
-        )
-        if is_stopped and timeline.Now and not needs_fix:
+        if is_stopped and timeline.Now and can_start_help(members[0], timeline):
             yield Advice("Start it again", make_command("start", members[0].name))
         if not members and headline.IsAutoRemoved and headline.Kind in {facts.EXITED, facts.OOM}:
             yield Advice("Its log was removed with it. To keep the log, run it again without --rm")
@@ -332,6 +323,7 @@ class Timelines(BaseComponent):
         A problem's alert includes the diagnosis, the context, related findings, and the last log
         lines unless the container opts out of the trash.
         """
+        fact = facts.drop_arguments(fact)
         if fact.Problem:
             return make_message(fact)
         timeline = await self._build_for_subject(fact.Subject, self.problems.get(fact.Subject))
@@ -341,7 +333,9 @@ class Timelines(BaseComponent):
         problems = self.problems.values()
         related = [other.summarize() for other in problems if other.alerted_with == fact.Subject]
         fact = replace(fact, Diagnosis=timeline.Diagnosis)
-        return make_message(fact, timeline.Context, lines, related, is_reminder=is_reminder)
+        related = list(map(facts.drop_arguments, related))
+        context = hide_arguments(timeline.Context)
+        return make_message(fact, context, lines, related, is_reminder=is_reminder)
 
 
 def _add_facts(timeline: SubjectTimeline, extra: Sequence[RecordedFact]) -> SubjectTimeline:
@@ -424,7 +418,7 @@ def _drop_repetitions(history: Sequence[RecordedFact]) -> list[RecordedFact]:
     """Drop facts that a more detailed fact repeats; mark those of replaced containers.
 
     The detailed fact must follow within 30 s, and inherits the saved log. A resolution with the
-    time of a recent fact is dropped. The mark is " (the old container)" in an ending's detail.
+    time of a recent fact is dropped.
     """
     retained: list[RecordedFact] = []
     newest: dict[str, str] = {}  # the id of the last container of each name
@@ -435,7 +429,7 @@ def _drop_repetitions(history: Sequence[RecordedFact]) -> list[RecordedFact]:
             None,
             fact.ContainerId,
         }:
-            fact = replace(fact, Detail=f"{fact.Detail} (the old container)")
+            fact = replace(fact, What=facts.OLD_CONTAINER + fact.What)
         last = retained[-1] if retained else fact
         is_near = last.ContainerId == fact.ContainerId and fact.Time - last.Time < 30
         if is_near and last.Kind in _REPEATED_KINDS.get(fact.Kind, ()):
@@ -443,54 +437,3 @@ def _drop_repetitions(history: Sequence[RecordedFact]) -> list[RecordedFact]:
         elif not (fact.Problem and any(earlier.Time == fact.Time for earlier in retained[-20:])):
             retained.append(fact)
     return retained
-
-
-async def _choose_diagnosis(
-    timeline: SubjectTimeline, members: Sequence[Container], live: LiveContainers
-) -> Diagnosis | None:
-    """Return the headline's diagnosis unless outdated, or else one of up to three members'."""
-    headline = timeline.Headline
-    if headline and headline.Diagnosis and not _is_outdated(headline, timeline, members):
-        return headline.Diagnosis
-    current = [member for member in members if _needs_diagnosis(member, timeline)]
-    for member in current[:_MAX_REPLICAS]:
-        symptom = find_symptom(member.state, SymptomKind.NONE)
-        if symptom and (diagnosis := await live.diagnose(member, symptom)):
-            if headline and headline.Since and headline.ContainerId != member.id:
-                return replace(diagnosis, Cause=f"in the current container, {diagnosis.Cause}")
-            return diagnosis
-    return None
-
-
-def _is_outdated(
-    failure: RecordedFact, timeline: SubjectTimeline, members: Sequence[Container]
-) -> bool:
-    """Return whether the service has recovered, or a user may have applied the fix since."""
-    if timeline.Over and timeline.Over.Ending == facts.RECOVERED:
-        return True
-    if any(
-        member.created_ns / NANOS > failure.Time for member in members if member.kind is not TASK
-    ):
-        return True
-    later = [fact for fact in timeline.Facts if fact.Time > failure.Time]
-    if any(fact.Kind == facts.FINISHED for fact in later):
-        return True
-    # A start is recorded after its commit, which may be later than an immediate exit.
-    is_running = any(member.state.pid for member in members if member.id == failure.ContainerId)
-    last_kind = next((fact.Kind for fact in reversed(later) if fact.Kind in _START_KINDS), "")
-    return is_running and last_kind == facts.STARTED
-
-
-def _needs_diagnosis(container: Container, timeline: SubjectTimeline) -> bool:
-    """Return whether a container is running, or its last exit is not recorded yet.
-
-    False during an update, after a failed start, and for exited tasks and job runs. A recorded
-    failure was diagnosed when it happened, and the evidence may have changed since.
-    """
-    state = container.state
-    if container.replacement:
-        return False
-    if state.pid:
-        return True
-    is_recorded = any(fact.Time == state.finished_ns / NANOS for fact in timeline.Facts)
-    return not (is_recorded or state.error or container.kind in {TASK, JOB_RUN})

@@ -20,3 +20,5 @@ class TrashReport(Wire, frozen=True, kw_only=True):
     Projects: list[str] = []  # the stopped Compose projects whose scheduled jobs were removed
     Running: list[str] = []  # restored containers that were started instead of others
     Warnings: list[str] = []
+    LogCount: int = 0  # the retained logs of removed containers
+    LogSize: int = 0  # their bytes, without those that an item's `Size` includes

@@ -17,7 +17,7 @@ from sampan.server.restricted.levels import MIN_LEVEL_BY_ROUTE
 
 pytestmark = pytest.mark.timeout(180)
 
-LEVELS = ("discover", "watch", "restart")
+LEVELS = ("discover", "watch", "restart", "diagnose")
 SECRET = "s3cret-canary"
 PLACE = "/var/run/docker.sock"
 MOUNT = ("-v", f"{PLACE}:{PLACE}")
@@ -88,7 +88,7 @@ def test_every_route_requires_its_minimum_access_level(sockets, routes):
         needed = MIN_LEVEL_BY_ROUTE.get(route)
         for level, path in sockets.items():
             status, said = ask(path, request)
-            if needed in LEVELS[: LEVELS.index(level) + 1]:
+            if needed in {level, "discover"} or (needed == "watch" and level != "discover"):
                 assert status in {200, 404, 503}, (request, level, said)
             else:
                 assert status == 403, (request, level)
@@ -131,6 +131,7 @@ def secrets(server):
     settings += ("--mount", f"src=vault,dst=/data,{options}")
     command = (BUSYBOX, "sh", "-c", f"echo hello; sleep 600; : {SECRET}")
     server.docker("run", "-d", *settings, *command)
+    server.docker("restart", "vault")
     server.docker("exec", "vault", "echo", SECRET)
     server.docker("commit", "-c", f"ONBUILD ENV KEY={SECRET}", "vault", "vault")
     server.docker("network", "create", "vault")
@@ -146,13 +147,14 @@ def secrets(server):
 
 def test_no_answer_reveals_the_environment(server, sockets, secrets):
     query = f"?stdout=1&details=1&stream=0&one-shot=1&all=1&who=1&until={time.time()}"
+    query += "&name=vault"
     revealing = set()
     for route in (route for route in MIN_LEVEL_BY_ROUTE if route.startswith("GET")):
         name = secrets.get(route.split("/")[1], "vault")
         for version in ("", "/v1.24", "/v1.44"):
             request = re.sub(r"\{.*?\}", name, route).replace(" ", f" {version}") + query
             request += "&since=1" if route == "GET /events" else ""
-            status, said = ask(sockets["watch"], request)
+            status, said = ask(sockets[MIN_LEVEL_BY_ROUTE[route]], request)
             assert status == 200 or version == "/v1.24", (request, said)
             assert SECRET not in said, request
             revealing |= {route} if SECRET in ask(server.socket, request)[1] else set()
@@ -169,6 +171,36 @@ def test_no_answer_reveals_the_environment(server, sockets, secrets):
     assert "hello" in run_docker("service", "logs", "vault")
     guess = f"event=exec_start: echo {SECRET}"
     assert not run_docker("events", "--since", "1", "--until", str(time.time()), "--filter", guess)
+
+
+def test_diagnose_explains_failures_without_arguments_or_environment(server, sockets, tmp_path):
+    def deploy(command, *flags):
+        web = {"image": BUSYBOX, "command": command, "environment": {"DB_HOST": SECRET}}
+        web |= {"stop_signal": "SIGKILL", "dns": "127.0.0.1"}
+        file = tmp_path / "compose.yaml"
+        file.write_text(json.dumps({"services": {"web": web}}))
+        server.sampan("compose", "-p", "shop", "-f", file, "up", *flags, check=False)
+
+    def read_reports():
+        output = ""
+        commands = ["status", "why shop", "domains", "compose -p shop history"]
+        commands += [f"{command} --format json" for command in commands]
+        for command in [*commands, "logs --previous shop/web", "compose -p shop logs --all"]:
+            host = f"unix://{sockets['diagnose']}"
+            result = server.sampan("-H", host, *command.split(), check=False)
+            assert not result.stderr, command
+            assert SECRET not in result.stdout, command
+            output += result.stdout
+        assert SECRET in server.sampan("why", "shop").stdout
+        return output
+
+    deploy(["sh", "-c", f"nc {SECRET} 1 2>/dev/null; exit 3"])
+    assert "it looked up a name (the host in DB_HOST)" in read_reports()
+    deploy([f"/serve --password {SECRET}"], "-d")
+    deploy(["sleep", "600"], "-d")
+    deploy([f"--password={SECRET}"], "-d", "--rolling")
+    assert "its command could not be executed" in read_reports()
+    server.remove_containers()
 
 
 def test_a_labelled_container_keeps_its_level_and_others_the_full_socket(server, sockets):

@@ -34,7 +34,7 @@ async def web(arena):
 
 
 def use_upstream(arena, *addresses):
-    arena.service._resolvers._upstream.get = lambda: addresses
+    arena.service.resolvers._upstream.get = lambda: addresses
 
 
 async def resolve_by_tcp(box, name):
@@ -114,7 +114,7 @@ async def test_unknown_names_are_forwarded_to_upstream_servers_in_order(arena, m
 
 
 async def test_a_container_with_many_pending_queries_leaves_sockets_for_others(arena):
-    arena.service._resolvers._slots = SocketSlots(8)
+    arena.service.resolvers._slots = SocketSlots(8)
     use_upstream(arena, UPSTREAM)
     silent = arena.listen(53, UPSTREAM, UDP)
     network = await arena.create()

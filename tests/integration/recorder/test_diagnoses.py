@@ -71,6 +71,20 @@ def await_diagnosis(engine, subject, rule):
     return engine.sampan("why", subject).stdout
 
 
+def await_note(engine, subject, kind):
+    """Wait for a note of this kind, check that no cause is claimed, and return `why`'s output."""
+    eventually(lambda: kind in [note["Kind"] for note in read_story(engine, subject)["Notes"]])
+    story = engine.sampan("why", subject).stdout
+    assert "Fix:" not in story
+    return story
+
+
+def connect(host, port):
+    """Return a service that connects once, and reports the address as client libraries do."""
+    script = f'error=$$(nc {host} {port} 2>&1); echo "{host}:{port}: $$error"; exit 1'
+    return FAILING | {"command": ["sh", "-c", script], "dns": "127.0.0.1"}
+
+
 def list_problems(engine):
     return [problem["Subject"] for problem in engine.call("GET", "/sampan/status")["Problems"]]
 
@@ -152,14 +166,16 @@ def test_listener_on_loopback(engine, name):
 
 def test_mount_of_another_owner(engine, name, tmp_path):
     flags = "--name", name, "-u", "1000:1000", "-v", f"{tmp_path}/data:/data"
-    assert "cause" not in engine.sampan("run", *flags, BUSYBOX, "false", check=False).stderr
+    assert (
+        "cause" not in engine.sampan("run", *flags, BUSYBOX, "touch", "/data/x", check=False).stderr
+    )
     story = await_diagnosis(engine, name, "mount-owner")
     assert "Likely cause: user 1000 cannot write to the mount at /data" in story
 
 
 def test_empty_mount_over_the_application_is_not_blamed_on_its_owner(engine, build, name, tmp_path):
     flags = "--name", name, "-u", "1000", "-v", f"{tmp_path}/typo:/app"
-    engine.docker("run", *flags, build(IDLE), "sh", "boot.sh", check=False)
+    engine.docker("run", *flags, build(IDLE), "sh", "/app/boot.sh", check=False)
     assert "hides the image's files in /app" in await_diagnosis(engine, name, "empty-mount")
 
 
@@ -170,7 +186,9 @@ def test_dashboard_shows_the_diagnosis_as_text(engine, build, name, tmp_path):
 
 
 def test_localhost_as_database_host(engine, compose, name):
-    web = FAILING | {"environment": {"DATABASE_URL": "mysql://shop:hunter2@localhost/shop"}}
+    web = connect("127.0.0.1", 3306) | {
+        "environment": {"DATABASE_URL": "mysql://shop:hunter2@localhost/shop"}
+    }
     compose("up -d", web=web, db=SLEEPER | {"expose": [3306]})
     story = await_diagnosis(engine, f"{name}/web", "localhost")
     assert "change the host in DATABASE_URL to db" in story
@@ -178,12 +196,12 @@ def test_localhost_as_database_host(engine, compose, name):
 
 
 def test_dependency_on_another_network(engine, compose, name):
-    compose("up -d", web=FAILING, db=SLEEPER | {"networks": ["back"]})
+    compose("up -d", web=connect("db", 3306), db=SLEEPER | {"networks": ["back"]})
     assert "web and db share no network" in await_diagnosis(engine, f"{name}/web", "network")
 
 
 def test_exit_before_the_dependency_is_ready(engine, compose, name):
-    compose("up -d", web=FAILING, db=SLEEPER | {"expose": [3306]})
+    compose("up -d", web=connect("db", 3306), db=SLEEPER | {"expose": [3306]})
     assert "add a `healthcheck` to db" in await_diagnosis(engine, f"{name}/web", "start-order")
 
 
@@ -197,11 +215,12 @@ def test_changed_password_is_reported_until_it_is_restored(engine, compose, name
         engine.docker("wait", f"{name}-web-1")
         return engine.sampan("why", f"{name}/web").stdout
 
-    assert "Likely cause" not in deploy("hunter1")
+    assert "of db changed" not in deploy("hunter1")
     story = deploy("hunter2")
-    assert "Likely cause: MYSQL_PASSWORD of db changed" in story
+    assert "Note: MYSQL_PASSWORD of db changed" in story
+    assert re.search("was updated to new settings by .*, which changed MYSQL_PASSWORD in", story)
     assert "hunter" not in story
-    assert "Likely cause" not in deploy("hunter1")
+    assert "of db changed" not in deploy("hunter1")
 
 
 def test_ignored_stop_signal(engine, name):
@@ -231,3 +250,75 @@ def test_up_warns_of_a_modified_source_until_the_next_build(build, compose, tmp_
     assert "--build" not in compose("--dry-run up -d", web=mounted).stderr
     build(IDLE)  # entirely from the cache
     assert "--build" not in compose("up -d", web=web).stderr
+
+
+def test_unrelated_crash_is_not_blamed_on_a_starting_database(engine, compose, name):
+    script = "nc db 3306; echo 'Error: no module'; seq 300 | sed 's/^/  at /'; exit 1"
+    web = FAILING | {"command": ["sh", "-c", f"exec 2>&1; {script}"]}
+    compose("up -d", web=web, db=SLEEPER | {"expose": [3306]})
+    engine.docker("wait", f"{name}-web-1")
+    story = await_note(engine, f"{name}/web", "peer")
+    assert story.index("│ Error: no module") < story.index(
+        "Note: it looked up db, which listens on no"
+    )
+    assert "Start it again" not in story
+
+
+def test_failed_update_retains_the_new_containers_lookups(engine, compose, name):
+    compose("up -d", web=SLEEPER, db=SLEEPER)
+    compose(
+        "up -d --rolling", web=connect("dbb", 1) | {"healthcheck": {"test": "false"}}, db=SLEEPER
+    )
+    story = await_note(engine, f"{name}/web", "lookup")
+    assert '"dbb", which did not resolve; similar names on its networks: db' in story
+    assert "(new container) exited with status 1" in story
+
+
+def test_shell_without_input(engine, name):
+    engine.docker("run", "--name", name, BUSYBOX)
+    story = await_note(engine, name, "stdin")
+    assert """From the image's CMD: ["sh"]""" in story
+    assert "Start it again" not in story
+
+
+def test_missing_health_check_program(engine, name):
+    engine.start_idle(
+        name, "--health-cmd", "curl -f localhost || exit 1", "--health-interval=100ms"
+    )
+    assert "runs curl, which the container does not have" in await_note(
+        engine, name, "health-check"
+    )
+
+
+def test_created_mount_source_and_hidden_files(engine, build, name, tmp_path):
+    engine.docker(
+        "run", "--name", name, "-v", f"{tmp_path}/typo:/app", build(IDLE), "false", check=False
+    )
+    story = await_note(engine, name, "created-source")
+    assert "the mount at /app hides the image's boot.sh" in story
+
+
+def test_why_prefers_the_project_of_the_current_directory(
+    engine, compose, name, tmp_path, monkeypatch
+):
+    compose("up -d", web=SLEEPER)
+    engine.sampan(
+        "compose",
+        "-p",
+        "other",
+        "-f",
+        tmp_path / "compose.yaml",
+        "--project-directory",
+        "/usr",
+        "create",
+    )
+    assert "may mean" in engine.sampan("why", "web", check=False).stderr
+    monkeypatch.chdir(tmp_path)
+    assert engine.sampan("why", "web").stdout.startswith(f"{name}/web ")
+
+
+def test_alert_omits_a_command_line_that_the_runtime_quotes(night, compose, name):
+    assert (
+        "hunter2" in compose("up -d", web={"image": BUSYBOX, "command": ["serve hunter2"]}).stderr
+    )
+    assert "hunter2" not in json.dumps(night.inbox.await_one(f"{name}/web"))

@@ -2,7 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 
-from sampan.wire.extensions.labels import DOMAIN, DOMAIN_LOGIN, SOCKET, SOCKET_LEVELS, read_labels
+from sampan.wire.extensions.labels import (
+    DOMAIN,
+    DOMAIN_LOGIN,
+    INCLUDED_SOCKET_LEVELS,
+    SOCKET,
+    read_labels,
+)
 
 Bindings = Mapping[str, Sequence[Mapping[str, str]] | None]  # a HostConfig's PortBindings
 
@@ -23,7 +29,7 @@ def list_weakened_labels(current: Mapping[str, str], previous: Mapping[str, str]
         elif restored := _split_logins(previous) - _split_logins(current):
             users = sorted(login.partition(":")[0] for login in restored)
             warnings.append(f"its site accepts the previous password of {', '.join(users)} again")
-    if _rank_socket(previous) > _rank_socket(current):
+    if _is_socket_widened(current, previous):
         level = previous.get(SOCKET, "unrestricted, if it mounts one")
         warnings.append(f"its socket access level becomes {level}")
     return warnings
@@ -39,10 +45,10 @@ def _split_logins(labels: Mapping[str, str]) -> set[str]:
     return {login.strip() for login in labels[DOMAIN_LOGIN].split(",")}
 
 
-def _rank_socket(labels: Mapping[str, str]) -> int:
-    """Rank the socket access level; a missing or unknown level is the most permissive."""
-    level = labels.get(SOCKET)
-    return SOCKET_LEVELS.index(level) if level in SOCKET_LEVELS else len(SOCKET_LEVELS)
+def _is_socket_widened(current: Mapping[str, str], previous: Mapping[str, str]) -> bool:
+    """Return whether the previous level allows more; a missing or unknown level allows all."""
+    included = INCLUDED_SOCKET_LEVELS.get(current.get(SOCKET, ""))
+    return included is not None and previous.get(SOCKET) not in included
 
 
 def _list_open_ports(bindings: Bindings) -> set[str]:

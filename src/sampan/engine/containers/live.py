@@ -7,6 +7,7 @@ only. Waiters are notified of an exit after it is committed and the container's 
 import asyncio
 import logging
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -19,12 +20,13 @@ from sampan.runtime.task import ContainerTask
 
 if TYPE_CHECKING:
     from sampan.engine.containers.record import Container
-    from sampan.engine.containers.symptoms import Symptom
+    from sampan.engine.containers.symptoms import Symptom, SymptomExaminer
     from sampan.wire.recorder.records import Diagnosis
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
+_MAX_CREATED_SOURCES = 256
 
 
 class NotRunning(Conflict):
@@ -58,8 +60,9 @@ class LiveContainers:
         self.auth_loaders: list[Callable[[ContainerId], Awaitable[None]]] = []
         # Stopped containers that a command will start or replace, with a monotonic deadline.
         self.expected_restarts: dict[ContainerId, float] = {}
-        # Set by the wiring; it must not raise.
-        self.diagnoser: Callable[[Container, Symptom], Awaitable[Diagnosis | None]] | None = None
+        self.load_diagnoser: Callable[[], SymptomExaminer] | None = None  # set by the wiring
+        # The bind sources that were missing at a start, and that the engine therefore created.
+        self.created_sources: deque[str] = deque(maxlen=_MAX_CREATED_SOURCES)
         self._exits: _Waiters = {}
         self._removals: _Waiters = {}
         self._attached: _Waiters = {}
@@ -79,9 +82,17 @@ class LiveContainers:
         for observer in self.stop_observers:
             await observer(identifier)
 
+    def find_diagnoser(self) -> "SymptomExaminer | None":
+        """Return the diagnoser, or None if its modules cannot be loaded."""
+        try:
+            return self.load_diagnoser() if self.load_diagnoser else None
+        except (ImportError, OSError):  # an upgrade has replaced them, or no file can be opened
+            return None
+
     async def diagnose(self, container: "Container", symptom: "Symptom") -> "Diagnosis | None":
         """Return the cause of a container's symptom and its fix, if they are known."""
-        return await self.diagnoser(container, symptom) if self.diagnoser else None
+        diagnoser = self.find_diagnoser()
+        return await diagnoser.diagnose(container, symptom) if diagnoser else None
 
     def wait_for_exit(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         """Return a future that completes when the current or next run ends."""

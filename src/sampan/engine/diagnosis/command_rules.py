@@ -1,6 +1,7 @@
 """Rules about the container's main process and the file that it runs. Pure."""
 
 import posixpath
+import re
 import signal
 
 from sampan.engine.containers.symptoms import SymptomKind
@@ -8,13 +9,22 @@ from sampan.engine.diagnosis.evidence import CommandFile, ContainerEvidence, Exp
 from sampan.oci.platform import host_platform
 from sampan.wire.recorder.commands import join_command
 
-_SHELLS = frozenset({"sh", "bash", "ash", "dash", "zsh"})
+SHELLS = frozenset({"sh", "bash", "ash", "dash", "zsh"})
 _EXEC_FAILURE_CODES = frozenset({126, 127})  # the exit codes of runtimes, shells and init programs
 
 
 def _find_failed_command(evidence: ContainerEvidence) -> CommandFile | None:
     """Return the command's file evidence if the exit code is 126 or 127, else None."""
     return evidence.files.command if evidence.symptom.exit_code in _EXEC_FAILURE_CODES else None
+
+
+def _find_unstarted_command(evidence: ContainerEvidence) -> CommandFile | None:
+    """Return the command's file evidence, unless the final log message shows that it has run.
+
+    A mounted script can be edited while it runs, and some runtimes exit with 1 after a failed exec.
+    """
+    has_run = evidence.final_message and not re.search(r"\bexec\b", evidence.final_message)
+    return None if has_run else evidence.files.command
 
 
 def _format_file_fix(program: str, command: CommandFile) -> str:
@@ -57,7 +67,7 @@ def explain_missing_shell(evidence: ContainerEvidence) -> Explanation | None:
     The fix is /bin/sh if that exists, exec form for a failed start with `-c`, or `sampan debug`.
     """
     command = _find_failed_command(evidence)
-    if not command or command.path or posixpath.basename(command.name) not in _SHELLS:
+    if not command or command.path or posixpath.basename(command.name) not in SHELLS:
         return None
     if evidence.files.has_shell:
         return Explanation(f"the image does not have {command.name}", "use /bin/sh instead")
@@ -82,7 +92,7 @@ def explain_not_executable(evidence: ContainerEvidence) -> Explanation | None:
 
 def explain_line_endings(evidence: ContainerEvidence) -> Explanation | None:
     """Explain a missing interpreter whose `#!` line ends in CRLF; else return None."""
-    command = evidence.files.command
+    command = _find_unstarted_command(evidence)
     if not (command and command.is_interpreter_missing and command.interpreter.endswith("\r")):
         return None
     return Explanation(
@@ -92,8 +102,14 @@ def explain_line_endings(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_missing_interpreter(evidence: ContainerEvidence) -> Explanation | None:
-    """Explain a script whose `#!` interpreter the container does not have; else return None."""
-    command = evidence.files.command
+    """Explain a missing `#!` interpreter or ELF interpreter; else return None."""
+    command = _find_unstarted_command(evidence)
+    if command and command.missing_loader and not command.is_foreign:
+        return Explanation(
+            f"{command.path} needs the ELF interpreter {command.missing_loader}, "
+            "which the container does not have",
+            "link the program statically, or use a base image with the C library it was built for",
+        )
     if not (command and command.is_interpreter_missing):
         return None
     return Explanation(
@@ -105,7 +121,7 @@ def explain_missing_interpreter(evidence: ContainerEvidence) -> Explanation | No
 
 def explain_architecture(evidence: ContainerEvidence) -> Explanation | None:
     """Explain a foreign executable in an image of an unrunnable platform; else return None."""
-    command = evidence.files.command
+    command = _find_unstarted_command(evidence)
     # Some images are labeled with the wrong platform, but still run.
     if not (evidence.unrunnable_platform and command and command.is_foreign):
         return None

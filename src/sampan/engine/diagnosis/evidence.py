@@ -3,13 +3,14 @@
 A value that could not be read is None or empty, and no rule draws a conclusion from it.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct
 
 from sampan.engine.containers.record import HEALTH_STARTING, HEALTH_UNHEALTHY, Container, MountPoint
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
 from sampan.engine.diagnosis.environment import HostReference
+from sampan.linux.tcp_counters import TcpCounters
 
 STARTUP_GRACE_S = 10.0  # how long a container may run without listening on any port
 
@@ -24,6 +25,7 @@ class CommandFile(Struct, frozen=True, kw_only=True):
     hidden_path: str = ""  # where the image has the file, if `mount` hides it
     interpreter: str = ""  # the program that a `#!` line names, with any carriage return
     is_interpreter_missing: bool = False
+    missing_loader: str = ""  # the ELF interpreter, if the container does not have it
     is_foreign: bool = False  # the program, or its interpreter, is for another architecture
 
 
@@ -37,16 +39,20 @@ class UnwritableMount(Struct, frozen=True):
 
 class FileEvidence(Struct, frozen=True, kw_only=True):
     command: CommandFile | None = None
+    health_command: CommandFile | None = None  # only if the last check failed
     has_shell: bool | None = None
     hiding_mounts: Sequence[MountPoint] = ()  # empty, at a path where the image has files
+    hidden_names: Mapping[MountPoint, list[str]] = {}  # the image's entries that a mount is missing
+    created_mounts: Sequence[MountPoint] = ()  # the engine created the source, which is still empty
     unwritable_mounts: Sequence[UnwritableMount] = ()
 
 
 class ListeningPorts(Struct, frozen=True):
-    """The TCP ports on which a network namespace listens."""
+    """The TCP ports on which a network namespace listens, and its reachable UDP ports."""
 
     reachable: frozenset[int] = frozenset()
     loopback_only: frozenset[int] = frozenset()
+    udp: frozenset[int] = frozenset()
 
 
 class PortHolder(Struct, frozen=True):
@@ -65,7 +71,7 @@ class ChangedCredential(Struct, frozen=True):
 
 
 class PeerEvidence(Struct, frozen=True, kw_only=True):
-    """A container that the diagnosed container depends on, links to or names in its environment."""
+    """A container that the diagnosed container depends on, links to, names or has looked up."""
 
     name: str  # the host name by which to reach it
     container: Container
@@ -73,6 +79,8 @@ class PeerEvidence(Struct, frozen=True, kw_only=True):
     variable: str = ""  # the environment variable that names it
     is_resolvable: bool = True
     is_starting: bool = False
+    is_looked_up: bool = False
+    listening: ListeningPorts | None = None
 
 
 class ContainerEvidence(Struct, frozen=True, kw_only=True):
@@ -88,6 +96,30 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
     peers: Sequence[PeerEvidence] = ()
     changed_credentials: Sequence[ChangedCredential] = ()
     ignores_stop_signal: bool = False
+    references: Sequence[HostReference] = ()
+    resolved_names: Sequence[str] = ()
+    unresolved_names: Sequence[str] = ()
+    resolvable_names: Collection[str] = ()
+    counters: TcpCounters | None = None
+    host_listening: ListeningPorts | None = None
+    dropped_operator: str = ""  # where Compose cut the command
+    final_message: str = ""  # the last log message before the application's own error exit
+
+    @property
+    def is_running(self) -> bool:
+        return self.symptom.kind in {SymptomKind.NONE, SymptomKind.NOT_READY}
+
+    @property
+    def failed_connections(self) -> int:
+        """The failed outgoing connections. The kernel also counts aborted incoming ones."""
+        return min(self.counters.failed, self.counters.attempted) if self.counters else 0
+
+    @property
+    def is_serving(self) -> bool:
+        """Return whether a published TCP or UDP port has a reachable listener."""
+        listening = self.listening or ListeningPorts()
+        udp = {port.container_port for port in self.container.ports if port.proto == "udp"}
+        return bool(listening.reachable & self.published.keys() or listening.udp & udp)
 
     @property
     def serves_no_port(self) -> bool:
@@ -95,9 +127,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
         False if it publishes none, its listeners are unknown, or its health is `starting`.
         """
-        if self.listening is None or not self.published:
-            return False
-        if self.listening.reachable & self.published.keys():
+        if self.listening is None or not self.published or self.is_serving:
             return False
         health = self.container.state.health
         is_starting = health is not None and health.status == HEALTH_STARTING
@@ -105,18 +135,18 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
     @property
     def has_failed(self) -> bool:
-        """Return whether there is a failure that a likely cause may explain.
+        """Return whether the container has failed.
 
-        That is any symptom but NONE; else being unhealthy or, without health, `serves_no_port`.
+        A running container has if it is unhealthy or, without a health check, `serves_no_port`.
         """
         if self.symptom.kind is not SymptomKind.NONE:
-            return True
+            return self.symptom.kind is not SymptomKind.FINISHED
         health = self.container.state.health
         return health.status == HEALTH_UNHEALTHY if health else self.serves_no_port
 
 
 class Explanation(Struct, frozen=True):
-    """The result of a rule: two clauses without final periods."""
+    """The result of a rule: clauses without final periods. Without a `fix`, it is only a note."""
 
     cause: str
-    fix: str
+    fix: str = ""

@@ -12,18 +12,42 @@ import re
 import stat
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from itertools import islice
 from pathlib import Path, PurePosixPath
 
 from sampan.engine.containers.record import Container, MountPoint
+from sampan.engine.containers.run.health_rules import make_probe
 from sampan.engine.containers.spec.environment import DEFAULT_PATH
 from sampan.engine.diagnosis.environment import parse_environment
 from sampan.engine.diagnosis.evidence import CommandFile, UnwritableMount
+from sampan.lib.files.linkage import find_loader
 from sampan.linux.beneath import follow_links, open_beneath
 from sampan.linux.binfmt import is_other_architecture
 from sampan.oci.platform import host_platform
 from sampan.runtime.spec.users import resolve_user
 
 _SHEBANG_BYTES = 256  # the kernel's BINPRM_BUF_SIZE
+_HEAD_BYTES = 4096  # includes an ELF file's program headers and interpreter
+_MAX_DIRECTORY_ENTRIES = 200
+# One command with arguments, optionally followed by `|| exit 1`.
+_SIMPLE_SHELL_CHECK = re.compile(r"(?P<program>[\w./-]+)(?: [^;&|`(\n]*)?(?:\|\| *exit \d+)?")
+_SHELL_BUILTINS = frozenset(
+    {
+        ".",
+        "cd",
+        "command",
+        "echo",
+        "eval",
+        "exec",
+        "exit",
+        "false",
+        "kill",
+        "read",
+        "source",
+        "test",
+        "type",
+    }
+)
 _KERNEL_MOUNTS = ("/proc", "/sys", "/dev")
 _PLAIN_SHELL_COMMAND = re.compile(r"(?:exec )?(?P<program>\.?/[\w./-]+)(?: [\w ./:=-]*)?")
 _ACL_ATTRIBUTE = "system.posix_acl_access"
@@ -61,26 +85,23 @@ class ContainerFileReader:
         except (FileNotFoundError, NotADirectoryError):
             return None
 
-    def read_first_line(self, path: str) -> bytes:
-        """Return a file's first line, truncated to the kernel's shebang limit.
-
-        Raises OSError unless the file is regular.
-        """
+    def read_head(self, path: str) -> bytes:
+        """Return the first bytes of a file. Raises OSError unless the file is regular."""
         with self._open(self.resolve(path)) as descriptor:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):  # opening a device has side effects
                 raise OSError(errno.EINVAL, "not a regular file", path)
             with Path(f"/proc/self/fd/{descriptor}").open("rb") as file:
-                return file.readline(_SHEBANG_BYTES)
+                return file.read(_HEAD_BYTES)
 
-    def has_files(self, directory: str) -> bool:
-        """Return whether the path is a directory with more than dotfiles, such as .gitkeep."""
+    def list_names(self, directory: str) -> list[str]:
+        """Return up to 200 entries of a directory, sorted; [] if the path is not a directory."""
         if not stat.S_ISDIR(self.find_mode(directory) or 0):
-            return False
+            return []
         with (
             self._open(self.resolve(directory)) as descriptor,
             os.scandir(f"/proc/self/fd/{descriptor}") as entries,
         ):
-            return any(not entry.name.startswith(".") for entry in entries)
+            return sorted(entry.name for entry in islice(entries, _MAX_DIRECTORY_ENTRIES))
 
     def _read_link(self, components: list[str]) -> str | None:
         """Return the target of the symlink at this path; None for another or a missing file."""
@@ -124,16 +145,17 @@ def read_command(
         return _describe_missing(files, name, candidates)
     executables = [path for path, mode in modes.items() if mode & 0o111]
     path = next(iter(executables or modes))
-    header = files.read_first_line(path)
-    interpreter = _parse_interpreter(files, header)
+    header = files.read_head(path)
+    interpreter = _parse_interpreter(files, header[:_SHEBANG_BYTES].partition(b"\n")[0])
     interpreter_path = ""
     if interpreter:
         interpreter_path = next(
             filter(files.find_mode, _list_candidates(container, interpreter)), ""
         )
     if interpreter_path:
-        header = files.read_first_line(interpreter_path)
+        header = files.read_head(interpreter_path)
     resolved = files.resolve(path)
+    loader = find_loader(header)
     return CommandFile(
         name=name,
         path=resolved,
@@ -141,8 +163,24 @@ def read_command(
         mount=files.find_mount(resolved),
         interpreter=interpreter,
         is_interpreter_missing=bool(interpreter) and not interpreter_path,
+        missing_loader=loader if loader.startswith("/") and not files.find_mode(loader) else "",
         is_foreign=is_other_architecture(header, host_platform().architecture),
     )
+
+
+def read_health_command(files: ContainerFileReader, container: Container) -> CommandFile | None:
+    """Describe the program of the health check if the last check failed. Raises OSError."""
+    health = container.state.health
+    probe = make_probe(container.config.Healthcheck, container.config.Shell)
+    if not (probe and probe.argv and health and health.log and health.log[-1].exit_code):
+        return None
+    argv = probe.argv
+    if argv[:2] == ("/bin/sh", "-c") and files.find_mode("/bin/sh"):
+        simple = _SIMPLE_SHELL_CHECK.fullmatch(argv[-1].strip())
+        if not simple or simple["program"] in _SHELL_BUILTINS:
+            return None
+        argv = (simple["program"],)
+    return read_command(files, container, argv)
 
 
 def _parse_interpreter(files: ContainerFileReader, first_line: bytes) -> str:
@@ -195,14 +233,28 @@ def _is_empty(directory: str) -> bool:
         return next(entries, None) is None
 
 
-def list_hiding_mounts(files: ContainerFileReader) -> list[MountPoint]:
-    """Return the empty bind mounts at whose paths the image has files. Raises OSError."""
-    image = ContainerFileReader(files.root)
+def list_empty_binds(files: ContainerFileReader) -> list[MountPoint]:
+    """Return the bind mounts of empty directories. Raises OSError."""
     return [
         mount
         for mount in files.readable
-        if mount.type == "bind" and image.has_files(mount.destination) and _is_empty(mount.source)
+        if mount.type == "bind" and Path(mount.source).is_dir() and _is_empty(mount.source)
     ]
+
+
+def map_hidden_names(files: ContainerFileReader) -> dict[MountPoint, list[str]]:
+    """Return the image's entries that each mount hides and does not replace. Raises OSError.
+
+    Git's files, such as .gitkeep, do not count.
+    """
+    image = ContainerFileReader(files.root)
+    hidden: dict[MountPoint, list[str]] = {}
+    for mount in files.readable:
+        for name in image.list_names(mount.destination):
+            with suppress(OSError):  # another mount, whose files are unknown
+                if not (name.startswith(".git") or files.find_mode(f"{mount.destination}/{name}")):
+                    hidden.setdefault(mount, []).append(name)
+    return hidden
 
 
 def list_unwritable_mounts(

@@ -32,9 +32,12 @@ def list_exposed_ports(container: Container) -> list[int]:
 
 
 def list_peers(
-    container: Container, others: Sequence[Container], references: Sequence[HostReference]
+    container: Container,
+    others: Sequence[Container],
+    references: Sequence[HostReference],
+    looked_up: Sequence[str] = (),
 ) -> list[PeerEvidence]:
-    """Return the containers that are named in `depends_on`, `--link` or the environment.
+    """Return the containers that are named in `depends_on`, `--link`, the environment or a lookup.
 
     Replicas of the same service and dependencies that only must complete are skipped. A swarm task
     has no peers.
@@ -44,14 +47,15 @@ def list_peers(
     conditions = _read_conditions(container)
     aliases = {link.container_id: link.alias for link in container.links}
     variables = {reference.host: reference.variable for reference in references}
-    resolvable = _list_resolvable_names(container, others)
+    resolvable = list_resolvable_names(container, others)
     peers = []
     for other in others:
         is_sibling = other.project == container.project and (other.kind is ORDINARY)
         name = aliases.get(other.id) or (get_display_name(other) if is_sibling else other.name)
         condition = conditions.get(name, "") if is_sibling else ""
         variable = variables.get(name) or variables.get(other.name, "")
-        is_needed = condition or variable or other.id in aliases
+        is_looked_up = name.lower() in looked_up or other.name.lower() in looked_up
+        is_needed = condition or variable or is_looked_up or other.id in aliases
         if not is_needed or condition == _COMPLETED or other.service == container.service:
             continue
         # A name with a dot may be in the public DNS too.
@@ -61,6 +65,7 @@ def list_peers(
             container=other,
             condition=condition,
             variable=variable,
+            is_looked_up=is_looked_up,
             is_resolvable=name in resolvable or not needs_network,
         )
         peers.append(peer)
@@ -76,7 +81,7 @@ def _read_conditions(container: Container) -> dict[str, str]:
     return conditions
 
 
-def _list_resolvable_names(container: Container, others: Sequence[Container]) -> set[str]:
+def list_resolvable_names(container: Container, others: Sequence[Container]) -> set[str]:
     """Return the host names that the container can resolve without a public name server.
 
     These are loopback, link aliases, extra hosts, and the names, host names and aliases of

@@ -2,9 +2,11 @@
 
 from collections.abc import Iterable
 
+from sampan.engine.containers.record import HEALTH_HEALTHY
 from sampan.engine.diagnosis.evidence import ContainerEvidence, Explanation
 from sampan.wire.recorder.commands import join_command
-from sampan.wire.recorder.formatting import format_rough_duration
+
+_MAX_LISTED_PORTS = 12
 
 
 def _format_mapping(evidence: ContainerEvidence, host_port: int, container_port: int) -> str:
@@ -13,9 +15,11 @@ def _format_mapping(evidence: ContainerEvidence, host_port: int, container_port:
     return f'"{mapping}" in `ports`' if evidence.container.project else f"`-p {mapping}`"
 
 
-def _format_ports(ports: Iterable[int]) -> str:
+def format_ports(ports: Iterable[int]) -> str:
     """Return "port 80" or "ports 80, 443", sorted; `ports` must not be empty."""
     numbers = [str(port) for port in sorted(ports)]
+    if numbers[_MAX_LISTED_PORTS:]:
+        numbers[_MAX_LISTED_PORTS:] = ["…"]
     return f"ports {', '.join(numbers)}" if numbers[1:] else f"port {numbers[0]}"
 
 
@@ -30,17 +34,28 @@ def explain_port_conflict(evidence: ContainerEvidence) -> Explanation | None:
     )
 
 
+def _is_unreachable(evidence: ContainerEvidence) -> bool:
+    """Return whether no published port is served, and no health check fails for its own reasons."""
+    health = evidence.container.state.health
+    return not evidence.is_serving and (health is None or health.status == HEALTH_HEALTHY)
+
+
 def explain_loopback(evidence: ContainerEvidence) -> Explanation | None:
-    """Explain published ports whose listeners are only on loopback; else return None."""
+    """Explain published ports whose listeners are only on loopback; else return None.
+
+    If the container has any other port, the listener may be a debugger, which must not be opened.
+    """
     listening = evidence.listening
     ports = listening.loopback_only & evidence.published.keys() if listening else None
-    if not ports:
+    if not (listening and ports):
         return None
-    return Explanation(
-        f"the application listens on {_format_ports(ports)} only on the container's loopback "
-        "interface, which is unreachable from outside",
-        f"make the application listen on 0.0.0.0:{min(ports)}",
+    cause = (
+        f"the application listens on {format_ports(ports)} only on the container's loopback "
+        "interface, which is unreachable from outside"
     )
+    if listening.reachable or ports != set(evidence.published) or not _is_unreachable(evidence):
+        return Explanation(cause)
+    return Explanation(cause, f"make the application listen on 0.0.0.0:{min(ports)}")
 
 
 def explain_swapped_ports(evidence: ContainerEvidence) -> Explanation | None:
@@ -52,17 +67,26 @@ def explain_swapped_ports(evidence: ContainerEvidence) -> Explanation | None:
     unpublished = reachable - evidence.published.keys()
     for container_port, host_port in evidence.published.items():
         if container_port not in reachable and host_port in unpublished:
-            return Explanation(
+            cause = (
                 f"nothing listens on container port {container_port}, "
-                f"but the application listens on port {host_port}",
-                f"put the host port first: {_format_mapping(evidence, container_port, host_port)}",
+                f"but the application listens on port {host_port}"
             )
+            has_clients = evidence.counters and evidence.counters.accepted
+            if has_clients or not _is_unreachable(evidence):
+                return Explanation(cause)
+            mapping = _format_mapping(evidence, container_port, host_port)
+            return Explanation(cause, f"put the host port first: {mapping}")
     return None
 
 
 def explain_wrong_port(evidence: ContainerEvidence) -> Explanation | None:
-    """Explain a container that serves no published port but listens on others; else return None."""
+    """Explain a container that listens only on unpublished ports and has refused all clients."""
     if not (evidence.serves_no_port and evidence.listening and evidence.listening.reachable):
+        return None
+    counters = evidence.counters
+    has_refused_all = counters and counters.resets_sent > counters.failed and not counters.accepted
+    is_on_loopback = evidence.listening.loopback_only & evidence.published.keys()
+    if is_on_loopback or not (has_refused_all and _is_unreachable(evidence)):
         return None
     reachable = evidence.listening.reachable
     container_port, host_port = min(evidence.published.items())
@@ -70,19 +94,7 @@ def explain_wrong_port(evidence: ContainerEvidence) -> Explanation | None:
     if host_port and len(reachable) == 1:
         fix = f"use {_format_mapping(evidence, host_port, min(reachable))}, or {fix}"
     return Explanation(
-        f"nothing listens on container {_format_ports(evidence.published)}, "
-        f"but the application listens on {_format_ports(reachable)}",
+        f"nothing listens on container {format_ports(evidence.published)}, "
+        f"but the application listens on {format_ports(reachable)}",
         fix,
-    )
-
-
-def explain_no_listener(evidence: ContainerEvidence) -> Explanation | None:
-    """Explain a container that has had time to start but serves no published port, or None."""
-    if not evidence.serves_no_port:
-        return None
-    logs = join_command(["sampan", "logs", evidence.container.display_name])
-    return Explanation(
-        f"nothing listens on container {_format_ports(evidence.published)}, "
-        f"{format_rough_duration(evidence.uptime_s)} after the start",
-        f"check with `{logs}` whether the application is still starting",
     )

@@ -5,6 +5,7 @@ from pathlib import Path
 from sampan.engine.containers.record import Container
 from sampan.engine.diagnosis.evidence import ListeningPorts
 from sampan.linux.net.listeners import list_tcp_listeners
+from sampan.linux.net.udp_ports import list_udp_ports
 from sampan.runtime.runtimes import BUILT_IN_RUNTIMES
 
 
@@ -17,7 +18,7 @@ def _is_visible(container: Container) -> bool:
 
 
 def read_listening_ports(container: Container) -> ListeningPorts | None:
-    """Return the container's TCP listeners, or None if its sockets do not show what it serves.
+    """Return the container's listeners, or None if its sockets do not show what it serves.
 
     That is so if it is stopped, has another kernel, or may forward ports (privileged, NET_ADMIN).
     """
@@ -25,10 +26,15 @@ def read_listening_ports(container: Container) -> ListeningPorts | None:
     may_forward_ports = container.host.Privileged or added & {"NET_ADMIN", "ALL"}
     if may_forward_ports or not _is_visible(container):
         return None
-    listeners = list_tcp_listeners(container.state.pid)
+    return read_namespace_ports(container.state.pid)
+
+
+def read_namespace_ports(pid: int) -> ListeningPorts:
+    """Return the listeners in a process's network namespace."""
+    listeners = list_tcp_listeners(pid)
     reachable = frozenset(listener.port for listener in listeners if not listener.is_loopback)
     ports = frozenset(listener.port for listener in listeners)
-    return ListeningPorts(reachable, ports - reachable)
+    return ListeningPorts(reachable, ports - reachable, list_udp_ports(pid))
 
 
 def is_signal_ignored(container: Container, signum: int) -> bool:

@@ -1,22 +1,24 @@
-"""The table of diagnoses. The first rule that applies gives the diagnosis. Pure.
+"""The tables of causes and notes. The first rule that proves its cause gives the diagnosis. Pure.
 
-To add a diagnosis, write a function of the evidence, add its row here, and add a test. A rule never
+Prefer a note that explains many mistakes to a rule for one mistake. A rule never
 prints the value of an environment variable. It also avoids the phrases from which Docker's CLI
 derives its exit status, such as "permission denied" and "no such file or directory".
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 
 from msgspec import Struct
 
 from sampan.engine.containers.symptoms import SymptomKind
+from sampan.engine.diagnosis import command_notes, network_notes
 from sampan.engine.diagnosis import command_rules as command
 from sampan.engine.diagnosis import dependency_rules as dependency
 from sampan.engine.diagnosis import port_rules as port
 from sampan.engine.diagnosis.evidence import ContainerEvidence, Explanation
-from sampan.wire.recorder.records import Diagnosis
+from sampan.wire.recorder.records import Diagnosis, EvidenceNote
 
 _MAX_LENGTH = 600
+_MAX_NOTES = 10
 
 _START = {SymptomKind.START_FAILED}
 _EXIT = {SymptomKind.EXITED}
@@ -28,7 +30,7 @@ _RUN = _RUNNING | _EXIT
 
 
 class DiagnosisRule(Struct, frozen=True):
-    """A rule. An `is_likely` cause also fits some working containers, so it requires a failure."""
+    """A rule. An `is_likely` cause depends on what the container's final log message reports."""
 
     name: str
     symptoms: Collection[SymptomKind]
@@ -55,21 +57,29 @@ RULES = (
     DiagnosisRule("empty-mount", _RUN, dependency.explain_empty_mount, is_likely=True),
     DiagnosisRule("mount-owner", _RUN, dependency.explain_mount_owner, is_likely=True),
     DiagnosisRule("start-order", _EXIT, dependency.explain_start_order, is_likely=True),
-    DiagnosisRule("no-listener", {SymptomKind.NONE}, port.explain_no_listener),
+)
+_NOTE_SOURCES = (
+    command_notes.describe_arguments,
+    command_notes.describe_early_exit,
+    command_notes.describe_health_check,
+    network_notes.describe_lookups,
+    network_notes.describe_connections,
+    network_notes.describe_ports,
+    command_notes.describe_mounts,
 )
 
 
-def apply_rules(evidence: ContainerEvidence) -> Diagnosis | None:
-    """Return the diagnosis of the first rule that matches, made printable, or None.
-
-    Rules for other symptoms are skipped, as are likely causes if nothing has failed.
-    """
+def _evaluate(evidence: ContainerEvidence) -> Iterator[tuple[DiagnosisRule, Explanation]]:
+    """Yield the rules for the evidence's symptom that match, with their results."""
     for rule in RULES:
-        if evidence.symptom.kind not in rule.symptoms:
-            continue
-        if rule.is_likely and not evidence.has_failed:
-            continue
-        if explanation := rule.explain(evidence):
+        if evidence.symptom.kind in rule.symptoms and (explanation := rule.explain(evidence)):
+            yield rule, explanation
+
+
+def apply_rules(evidence: ContainerEvidence) -> Diagnosis | None:
+    """Return the diagnosis of the first rule that proves its cause, made printable, or None."""
+    for rule, explanation in _evaluate(evidence):
+        if explanation.fix:
             return Diagnosis(
                 Rule=rule.name,
                 Cause=_make_printable(explanation.cause),
@@ -77,6 +87,20 @@ def apply_rules(evidence: ContainerEvidence) -> Diagnosis | None:
                 IsLikely=rule.is_likely,
             )
     return None
+
+
+def list_notes(evidence: ContainerEvidence) -> list[EvidenceNote]:
+    """Return the relevant observations, then the conditions that are not proven to be causes."""
+    if evidence.symptom.kind in _EXEC | _STOP:
+        return []
+    notes = [note for describe in _NOTE_SOURCES for note in describe(evidence)]
+    for rule, explanation in _evaluate(evidence):
+        if not explanation.fix:
+            notes.append(EvidenceNote(rule.name, explanation.cause))
+    return [
+        EvidenceNote(note.Kind, _make_printable(note.Text), _make_printable(note.Quote))
+        for note in notes[:_MAX_NOTES]
+    ]
 
 
 def _make_printable(text: str) -> str:

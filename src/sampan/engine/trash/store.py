@@ -4,6 +4,7 @@
     containers/<id>, its snapshot  remain in place
     volumes/.trash/<entry id>      a volume's directory, with its snapshots
     a container's pruned image     see store/pruned_images.py and sweeper.py
+    logs/<id>                      a removed service container's log; see logs/archive.py
 
 An entry is written before its object's removal is committed, and deleted after its restoration is.
 So the object's own record decides: after a crash `recover` drops the entries of objects that exist.
@@ -37,6 +38,7 @@ from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.lib.structs import BaseComponent
 from sampan.lib.units import NANOS, format_human_size
+from sampan.logs.archive import LogArchive
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
@@ -69,6 +71,7 @@ class Trash(BaseComponent, kw_only=True):
     snapshots: Snapshotter
     containers_dir: Path
     directory: Path  # holds the removed volumes
+    logs: LogArchive
     limits: TrashLimits
     workers: Workers
     entries_added: asyncio.Event = field(default_factory=asyncio.Event)  # cleared by the sweeper
@@ -110,6 +113,12 @@ class Trash(BaseComponent, kw_only=True):
                     remove_directory, directory, what="delete a volume of the trash"
                 )
         self.adjust_for_clock_step()
+        call_logging_errors(self.logs.load, what="load the retained logs")
+
+    def trim_logs(self) -> None:
+        """Delete the retained logs beyond their limits; all of them if the trash is disabled."""
+        if self.logs.has_logs():
+            self.logs.trim(gotime.now_ns(), self.measure_max_bytes() if self.limits.keep_ns else 0)
 
     def adjust_for_clock_step(self) -> None:
         """Shift the removal times after a wall-clock step, preserving ages; clamp future times.
@@ -158,6 +167,10 @@ class Trash(BaseComponent, kw_only=True):
         """Return the IDs of all entries, including incoming ones, whose snapshots must remain."""
         with self._lock:
             return {*self._incoming, *self._entries}
+
+    def is_empty(self) -> bool:
+        """Return whether there are neither entries nor retained logs."""
+        return not (self._incoming or self._entries or self.logs.has_logs())
 
     def list_images(self) -> set[str]:
         """Return the images of all entries, including incoming and reserved ones."""

@@ -25,6 +25,7 @@ from sampan.errors import SampanError
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
+from sampan.logs.archive import RETENTION_NS
 from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
 from sampan.store.image_uses import LAYER_PREFIX
@@ -65,10 +66,11 @@ class TrashSweeper(StoreUser, kw_only=True):
                     await self.trash.entries_added.wait()
 
     def _find_next_expiry_s(self) -> float | None:
-        """Return the seconds until the oldest entry expires, or None if the trash is empty."""
-        for oldest in self.trash.list_entries():
-            return (oldest.removed_ns + self.trash.limits.keep_ns - gotime.now_ns()) / NANOS
-        return None
+        """Return the seconds until the oldest entry or log expires; None for an empty trash."""
+        keep_ns = self.trash.limits.keep_ns
+        expiries = [entry.removed_ns + keep_ns for entry in self.trash.list_entries()[:1]]
+        expiries += [oldest.removed_ns + RETENTION_NS for oldest in self.trash.logs.list_logs()[:1]]
+        return (min(expiries) - gotime.now_ns()) / NANOS if expiries else None
 
     def evict_over_limits(self) -> None:
         """Delete the entries that exceed the age, count or size limits.
@@ -86,6 +88,7 @@ class TrashSweeper(StoreUser, kw_only=True):
             max_bytes=self.trash.measure_max_bytes(),
         )
         self.delete(evictable, "limits")
+        self.trash.trim_logs()
 
     def delete(self, entries: Sequence[TrashEntry], reason: str) -> None:
         """Delete entries, and the pruned images that only they needed. Blocks."""
@@ -108,7 +111,7 @@ class TrashSweeper(StoreUser, kw_only=True):
     async def ensure_free_space(self) -> None:
         """Delete entries if the disk is full, unless a very recent check found space."""
         is_fresh = time.monotonic() - self._last_sweep_s < _MIN_POLL_INTERVAL_S
-        if not is_fresh and (self.trash.list_ids() or self._sweep_lock.locked()):
+        if not is_fresh and (not self.trash.is_empty() or self._sweep_lock.locked()):
             await self._check_free_space()
             self._changed.set()  # the polling interval may be too long now
 
@@ -132,7 +135,7 @@ class TrashSweeper(StoreUser, kw_only=True):
         async with self._sweep_lock:
             try:
                 spare_bytes = (
-                    await self.workers.run(self.evict_for_space) if self.trash.list_ids() else inf
+                    inf if self.trash.is_empty() else await self.workers.run(self.evict_for_space)
                 )
             except (SampanError, OSError) as error:
                 log.warning(fields("trash.not_swept", why=error))
@@ -143,12 +146,16 @@ class TrashSweeper(StoreUser, kw_only=True):
     def evict_for_space(self) -> int:
         """Delete entries until the disk has free space beyond the reserve; return those bytes.
 
-        Oversized entries and those with a pruned image go first, then the others; oldest first.
-        Blocks.
+        Retained logs go first, then oversized entries and those with a pruned image, then the
+        others; oldest first. Blocks.
         """
         self.trash.adjust_for_clock_step()
         if (spare_bytes := self.trash.measure_spare_bytes()) > 0:
             return spare_bytes
+        for archived in self.trash.logs.list_logs():
+            self.trash.logs.delete([archived.id])
+            if (spare_bytes := self.trash.measure_spare_bytes()) > 0:
+                return spare_bytes
         sizes = self.trash.list_measured()
         max_bytes = self.trash.measure_max_bytes()
         preferred = {key for key in sizes if sizes[key] > max_bytes}.union(self.trash.image_parts)

@@ -91,22 +91,33 @@ class TrashService(ContainerOperation, kw_only=True):
             for entry in entries
             if own_sizes[entry.id] > max_bytes
         ]
+        log_sizes = self.trash.logs.measure()
         return TrashReport(
-            Items=[_make_item(entry, sizes[entry.id]) for entry in entries], Warnings=warnings
+            Items=[_make_item(entry, sizes[entry.id]) for entry in entries],
+            Warnings=warnings,
+            LogCount=len(log_sizes),
+            LogSize=sum(log_sizes.values()),
         )
 
     async def empty(self, references: Sequence[str]) -> TrashReport:
-        """Permanently delete the named entries, or all entries, and scrub the database.
+        """Permanently delete the named entries, or all entries and logs; scrub the database.
 
         Warns in the report if scrubbing fails. Raises NotFound, or InvalidArgument for an ambiguous
         name.
         """
         entries = [self._get(reference) for reference in references] or self.trash.list_entries()
         report = await self.workers.run(self._describe, entries)
+        logs = self.trash.logs
+        identifiers = [item.id for item in (entries if references else logs.list_logs())]
+        await self.workers.run(logs.delete, identifiers)
         await self.workers.run(self.sweeper.delete, entries, "emptied")
         warning = "the database's log may still have the settings of removed containers: try again"
         is_scrubbed = await self.workers.run(self.scrub)
-        return TrashReport(Items=report.Items, Warnings=[] if is_scrubbed else [warning])
+        return TrashReport(
+            Items=report.Items,
+            LogSize=0 if references else report.LogSize,
+            Warnings=[] if is_scrubbed else [warning],
+        )
 
     async def undo(self) -> TrashReport:
         """Restore everything that the last command removed. Raises NotFound and

@@ -156,6 +156,11 @@ def resolve_locally(
     return None if view.forwards else build_response(packet, question, code=NXDOMAIN)
 
 
+def is_success(response: bytes) -> bool:
+    """Return whether an answer says that the name exists."""
+    return len(response) >= _HEADER.size and response[3] & 0x0F == NOERROR
+
+
 def is_failure(response: bytes) -> bool:
     """Return whether an upstream server's answer is SERVFAIL, REFUSED or too short."""
     return len(response) < _HEADER.size or response[3] & 0x0F in {SERVFAIL, REFUSED}

@@ -23,6 +23,7 @@ from ipaddress import ip_address
 
 from sampan.lib.log import fields
 from sampan.network.dns import dns
+from sampan.network.dns.lookups import LookupHistory
 from sampan.network.dns.table import DnsView, NameTable
 from sampan.network.slots import SocketSlots
 
@@ -65,6 +66,7 @@ class SandboxResolver:
         slots: SocketSlots,
         share: Callable[[socket.socket, bytes], None],
     ) -> None:
+        self.lookups = LookupHistory(frozenset({tcp.getsockname()[1]}))
         self._share = share
         self._shared: set[dns.DnsQuestion] = set()
         self._interval_start_s = 0.0
@@ -121,6 +123,7 @@ class SandboxResolver:
             if question is None:
                 continue
             response = dns.resolve_locally(packet, question, self._names, self._view())
+            self.lookups.record(question, response)  # a forwarded name is unresolved for now
             if response is not None:
                 self._send(response := dns.truncate(response, question), client)
                 self._share_throttled(question, response)
@@ -151,6 +154,7 @@ class SandboxResolver:
     ) -> None:
         """Relay a query upstream and send the client the response, or SERVFAIL without one."""
         response = await self._query_upstream(packet, socket.SOCK_DGRAM, _exchange_udp)
+        self.lookups.record(question, response)
         self._send(response or dns.build_servfail(packet, question), client)
 
     # --- TCP ----------------------------------------------------------------------------
@@ -191,6 +195,7 @@ class SandboxResolver:
         response = dns.resolve_locally(packet, question, self._names, self._view())
         if response is None:
             response = await self._query_upstream(packet, socket.SOCK_STREAM, _exchange_tcp)
+        self.lookups.record(question, response)
         return response or dns.build_servfail(packet, question)
 
     # --- outside ------------------------------------------------------------------------

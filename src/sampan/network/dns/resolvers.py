@@ -19,6 +19,7 @@ from sampan.lib.log import fields
 from sampan.network.controller import SandboxController
 from sampan.network.dns.dns_server import SandboxResolver, open_host_socket
 from sampan.network.dns.host_resolver import UpstreamServers
+from sampan.network.dns.lookups import LookupHistory
 from sampan.network.dns.table import DnsView, NameTable
 from sampan.network.model import SandboxEndpoint
 from sampan.network.slots import SocketSlots, count_slots
@@ -66,6 +67,11 @@ class Resolvers:
         if container_id in self._resolvers:
             return None
         return self._settings.get(container_id, ResolverSettings())
+
+    def get_lookups(self, container_id: str) -> LookupHistory:
+        """Return the container's recent lookups; an empty history if it has no resolver."""
+        resolver = self._resolvers.get(container_id)
+        return resolver.lookups if resolver else LookupHistory()
 
     async def ensure(
         self, controller: SandboxController, container_id: str, endpoints: Sequence[SandboxEndpoint]

@@ -1,12 +1,14 @@
 """The one table of the routes that restricted sockets may call. All others are refused.
 
 A row names a route as its router does, so a request is authorized by the handler that would serve
-it, however its path is spelled. Each level includes those before it. Before adding a row, make sure
-that the response can't contain environment variables or files. These are missing on purpose:
+it, however its path is spelled. INCLUDED_SOCKET_LEVELS says which levels include others. Before
+adding a row, make sure that the response can't contain environment variables, arguments or files.
+These are missing on purpose:
 
     top                  `ps e` prints the environment
     images' history      has ENV and the arguments of builds
     configs, /swarm      hold files and the join tokens
+    a project's history  has the previous containers' settings
     attach/ws            a GET that writes to the container
 """
 
@@ -18,11 +20,11 @@ from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import Denied, NotModified, SampanError
 from sampan.server.call import EngineCall
-from sampan.server.restricted.redaction import redact, redact_error
+from sampan.server.restricted.redaction import redact, redact_error, redact_report
 from sampan.server.routes import EngineRoute
-from sampan.wire.extensions.labels import SOCKET_LEVELS
+from sampan.wire.extensions.labels import INCLUDED_SOCKET_LEVELS, SOCKET_LEVELS
 
-DISCOVER, WATCH, RESTART = SOCKET_LEVELS
+DISCOVER, WATCH, RESTART, DIAGNOSE = SOCKET_LEVELS
 
 MIN_LEVEL_BY_ROUTE: Mapping[str, str] = {
     "GET /_ping": DISCOVER,
@@ -52,6 +54,14 @@ MIN_LEVEL_BY_ROUTE: Mapping[str, str] = {
     "POST /containers/{id}/start": RESTART,
     "POST /containers/{id}/stop": RESTART,
     "POST /containers/{id}/restart": RESTART,
+    "GET /sampan/status": DIAGNOSE,
+    "GET /sampan/history": DIAGNOSE,
+    "GET /sampan/history/log": DIAGNOSE,
+    "GET /sampan/logs": DIAGNOSE,
+    "GET /sampan/load": DIAGNOSE,
+    "GET /sampan/domains": DIAGNOSE,
+    "GET /sampan/projects/{name}/changes": DIAGNOSE,
+    "GET /sampan/projects/{name}/releases": DIAGNOSE,
 }
 
 
@@ -68,13 +78,13 @@ def restrict(route: EngineRoute, path: str, access: SocketAccess) -> EngineRoute
     Raises SocketLevelExceeded if the socket may not call the route.
     """
     required_level = MIN_LEVEL_BY_ROUTE.get(f"{route.method} {route.template}")
-    rank = SOCKET_LEVELS.index(access.level) if access.level in SOCKET_LEVELS else -1
-    if required_level not in SOCKET_LEVELS[: rank + 1]:
+    if required_level not in INCLUDED_SOCKET_LEVELS.get(access.level, ()):
         raise SocketLevelExceeded(f"{route.method} {path}", access, required_level)
 
     async def handle(call: EngineCall) -> web.StreamResponse:
         try:
-            return redact(await route.handler(call))
+            response = await route.handler(call)
+            return redact_report(response) if required_level == DIAGNOSE else redact(response)
         except SampanError as error:
             if required_level != RESTART or isinstance(error, NoSuchContainer | NotModified):
                 raise

@@ -8,6 +8,9 @@ them, except our labels for a dump command and a site login.
 Streams are written by their handlers: those of events and logs look at `EngineCall.is_restricted`.
 """
 
+from collections.abc import Callable
+from typing import Any
+
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
@@ -17,6 +20,8 @@ from sampan.errors import Internal, SampanError
 from sampan.server.call import JSON
 from sampan.server.errors import STATUS_BY_ERROR
 from sampan.wire.extensions.labels import BACKUP_DUMP, DOMAIN_LOGIN, guess_key
+from sampan.wire.recorder.arguments import hide_arguments
+from sampan.wire.recorder.records import EvidenceNote
 
 _SECRET_FIELDS = frozenset(
     {"Env", "HttpProxy", "HttpsProxy", "NoProxy"}
@@ -28,10 +33,40 @@ _SECRET_FIELD_BY_PARENT = {"LogConfig": "Config", "LogDriver": "Options", "Drive
 
 def redact(response: web.StreamResponse) -> web.StreamResponse:
     """Redact a buffered JSON response in place and return it; streams pass unchanged."""
+    return _edit_document(response, _clear_secrets)
+
+
+def redact_report(response: web.StreamResponse) -> web.StreamResponse:
+    """Redact a response of the level `diagnose`, which retains errors and suggested commands."""
+    return _edit_document(response, _clear_arguments)
+
+
+def _clear_arguments(node: object) -> None:
+    """Recursively remove argument vectors, quoted command lines and the quotes of notes."""
+    if not isinstance(node, dict | list):
+        return
+    # Any: the keys of a JSON object, or the indexes of an array.
+    entries: list[tuple[Any, object]] = list(
+        node.items() if isinstance(node, dict) else enumerate(node)
+    )
+    for key, value in entries:
+        if isinstance(value, str):
+            node[key] = hide_arguments(value)
+        elif key == "Invocation" and "Subject" in node:  # elsewhere, a key may be a service's name
+            node[key] = []
+        elif key == "Notes" and "Subject" in node:
+            node[key] = [note.drop_quote() for note in msgspec.convert(value, list[EvidenceNote])]
+        else:
+            _clear_arguments(value)
+
+
+def _edit_document(
+    response: web.StreamResponse, edit: Callable[[object], None]
+) -> web.StreamResponse:
     if isinstance(response, web.Response) and response.body and response.content_type == JSON:
         assert isinstance(response.body, bytes | bytearray)
         document = msgspec.json.decode(response.body)
-        _clear_secrets(document)
+        edit(document)
         response.body = msgspec.json.encode(document) + b"\n"
     return response
 

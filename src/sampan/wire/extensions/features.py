@@ -26,6 +26,7 @@ PROJECT_FILES = "project-files"  # GET /sampan/files
 READY_PROGRESS = "ready-progress"  # `progress` of a container's `ready`
 RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
+SERVICE_LOGS = "service-logs"  # GET /sampan/logs
 STACK_CHECK = "stack-check"  # POST /sampan/services/check
 STORED_RESTORES = "stored-restores"  # a restore outlives its client; restore --abort
 TRASH_REPLACE = "trash-replace"
@@ -60,6 +61,7 @@ FEATURES = (
     READY_PROGRESS,
     STORED_RESTORES,
     STACK_CHECK,
+    SERVICE_LOGS,
 )
 
 

@@ -34,7 +34,13 @@ UPDATE_WINDOW = "org.sampan.update-window"
 COOLDOWN = "org.sampan.cooldown"
 ALERTS = "org.sampan.alerts"
 SOCKET = "org.sampan.socket"
-SOCKET_LEVELS = ("discover", "watch", "restart")  # each includes those before it
+INCLUDED_SOCKET_LEVELS = {
+    "discover": {"discover"},
+    "watch": {"discover", "watch"},
+    "restart": {"discover", "watch", "restart"},
+    "diagnose": {"discover", "watch", "diagnose"},
+}
+SOCKET_LEVELS = tuple(INCLUDED_SOCKET_LEVELS)
 MISPLACED = "org.sampan.misplaced"  # set by Compose: where an access control label was misplaced
 DOMAIN = "org.sampan.domain"
 DOMAIN_CHECK = "org.sampan.domain.check"

@@ -16,7 +16,7 @@ class Diagnosis(Wire, frozen=True, kw_only=True):
     Rule: str
     Cause: str
     Fix: str
-    IsLikely: bool = False  # the finding is certain, but may not be why the container failed
+    IsLikely: bool = False  # the evidence includes the container's own error message
 
     @property
     def text(self) -> str:
@@ -27,6 +27,25 @@ class Diagnosis(Wire, frozen=True, kw_only=True):
     def hint(self) -> str:
         """Return "CAUSE; FIX" as an error's hint, prefixed with "likely cause: " if uncertain."""
         return f"{'likely cause: ' if self.IsLikely else ''}{self.Cause}; {self.Fix}"
+
+
+class EvidenceNote(Wire, frozen=True):
+    """An observation that is true, but is not proven to be a cause. `Text` has no final period."""
+
+    Kind: str
+    Text: str
+    Quote: str = ""  # the part of `Text` that may come from an argument or the environment
+
+    def drop_quote(self) -> "EvidenceNote":
+        text = self.Text.replace(self.Quote, "a name") if self.Quote else self.Text
+        return EvidenceNote(self.Kind, text)
+
+
+class CommandPart(Wire, frozen=True):
+    """A container's entrypoint or command, and where it was set. Never stored."""
+
+    Origin: str
+    Args: list[str]
 
 
 class RecordedFact(Wire, frozen=True, kw_only=True):
@@ -54,6 +73,7 @@ class RecordedFact(Wire, frozen=True, kw_only=True):
     Text: str = ""
     Diagnosis: "Diagnosis | None" = None  # computed when the failure happened
     IsAutoRemoved: bool = False  # the container was run with `--rm`
+    Notes: tuple[EvidenceNote, ...] = ()  # observed when the failure happened
 
 
 class Advice(Wire, frozen=True):
@@ -130,11 +150,22 @@ class SubjectTimeline(Wire, frozen=True, kw_only=True):
     Lines: list[str] = []
     Diagnosis: "Diagnosis | None" = None
     Advice: "list[Advice]" = []  # quoted, because the field shadows the class
+    Notes: list[EvidenceNote] = []
+    Invocation: list[CommandPart] = []  # of a container that has exited or failed to start
 
 
 class RunLine(Wire, frozen=True):
     """A saved log line of a run; `Time` is in RFC 3339 format."""
 
+    Time: str
+    Stream: str
+    Text: str
+
+
+class ServiceLogLine(Struct, frozen=True):
+    """A line of `logs --all`. The `Stream` "warning" reports a log that cannot be read."""
+
+    Container: str
     Time: str
     Stream: str
     Text: str

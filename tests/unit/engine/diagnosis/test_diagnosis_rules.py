@@ -1,6 +1,7 @@
 """The rules, on evidence that is read from real directories or written by hand."""
 
 import os
+import shutil
 
 import pytest
 from msgspec.structs import replace
@@ -16,8 +17,11 @@ from sampan.engine.containers.symptoms import Symptom, SymptomKind
 from sampan.engine.diagnosis.environment import list_host_references
 from sampan.engine.diagnosis.evidence import ContainerEvidence, FileEvidence, ListeningPorts
 from sampan.engine.diagnosis.files import ContainerFileReader, read_command
+from sampan.engine.diagnosis.invocation import find_dropped_operator
 from sampan.engine.diagnosis.peers import list_peers
-from sampan.engine.diagnosis.rules import apply_rules
+from sampan.engine.diagnosis.rules import apply_rules, list_notes
+from sampan.network.dns import dns
+from sampan.network.dns.lookups import LookupHistory
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
 WEB = Container("1", "web", 0, "sha256:1", None, ContainerConfig(), HostSettings(), ("/boot",))
@@ -27,8 +31,10 @@ MIPS_PROGRAM = b"\x7fELF\2\1".ljust(18, b"\0") + b"\x08\0"
 
 
 def diagnose(symptom, container=WEB, **facts):
-    diagnosis = apply_rules(ContainerEvidence(container=container, symptom=symptom, **facts))
-    return diagnosis.text if diagnosis else ""
+    evidence = ContainerEvidence(container=container, symptom=symptom, **facts)
+    diagnosis = apply_rules(evidence)
+    notes = "".join(f"Note: {note.Text}" for note in list_notes(evidence))
+    return (diagnosis.text if diagnosis else "") + notes
 
 
 @pytest.fixture
@@ -106,8 +112,14 @@ def test_file_in_an_unmounted_volume_is_unknown_rather_than_missing(root):
     ("published", "reachable", "uptime_s", "fix"),
     [
         ({8002: 5000}, {5000}, 1, "put the host port first: `-p 8002:5000`"),
-        ({80: 8000}, {5000}, 60, "use `-p 8000:5000`"),
-        ({80: 8000}, set(), 60, "sampan logs web"),
+        (
+            {80: 8000},
+            {5000},
+            60,
+            "it listens on port 5000; traffic is forwarded to its TCP port 80",
+        ),
+        ({80: 8000}, set(), 60, "it listens on no port"),
+        ({}, {80}, 1, "it listens on port 80; it has no published port"),
         ({80: 8000}, set(), 1, ""),
         ({80: 80, 443: 443}, {80}, 60, ""),
         ({}, set(), 60, ""),
@@ -126,10 +138,9 @@ def test_container_in_its_start_period_has_no_diagnosis():
     )
 
 
-def test_likely_cause_needs_a_failure():
+def test_configuration_alone_is_a_note():
     references = list_host_references({"DB_HOST": "localhost"})
-    assert not diagnose(RUNNING, local_references=references)
-    assert diagnose(EXITED, local_references=references).startswith("Likely cause: DB_HOST")
+    assert diagnose(EXITED, local_references=references).startswith("Note: DB_HOST")
 
 
 @pytest.mark.parametrize(
@@ -155,3 +166,51 @@ def test_names_resolve_only_on_user_defined_networks(network, has_dns):
     database = replace(web, id="2", name="db")
     peers = list_peers(web, [web, database], list_host_references({"DB_HOST": "db"}))
     assert ("has no DNS" not in diagnose(EXITED, web, peers=peers)) == has_dns
+
+
+def test_missing_elf_interpreter(root):
+    shutil.copy("/bin/true", root / "boot")
+    assert "needs the ELF interpreter /lib" in diagnose(EXITED, files=read_files(root))
+
+
+@pytest.mark.parametrize(
+    ("argv", "note"),
+    [
+        (("serve", "--port=$PORT", "pa$hunter2"), "received `$PORT` as literal text"),
+        (("a", "&&", "hunter2"), "received `&&` as literal text"),
+        (("/bin/sh", "-c", "['serve', 'hunter2']"), "not a valid JSON array"),
+        (("serve hunter2",), "is used as one program name"),
+        (("/bin/sh", "-c", '[ "$PORT" ] && serve'), ""),
+    ],
+)
+def test_arguments_are_described_without_their_values(argv, note):
+    text = diagnose(EXITED, replace(WEB, argv=argv, config=ContainerConfig(Env=["PORT=hunter2"])))
+    assert (note in text) if note else not text
+    assert "hunter2" not in text
+
+
+@pytest.mark.parametrize(
+    ("text", "operator"),
+    [
+        ("command: python a.py && python b.py", "&&"),
+        ("command: >\n  python 'a.py'\n  | tee", "|"),
+        ("command: python a.py\n<<: *base", ""),
+        ("command: python a.py  # && b", ""),
+        ("# command: python a.py && b", ""),
+        ("command: sh -c 'python a.py && b'", ""),
+    ],
+)
+def test_operator_that_compose_dropped(tmp_path, text, operator):
+    (tmp_path / "compose.yaml").write_text(text)
+    labels = {"com.docker.compose.project.config_files": str(tmp_path / "compose.yaml")}
+    web = replace(WEB, config=ContainerConfig(Cmd=["python", "a.py"], Labels=labels))
+    assert find_dropped_operator(web) == operator
+
+
+def test_retries_with_search_domains_are_one_lookup():
+    lookups = LookupHistory()
+    for name in ("dbb", "dbb.lan", "nas", "late"):
+        lookups.record(dns.DnsQuestion(name, dns.A, 0), None)
+    for name in ("nas.lan", "late"):
+        lookups.record(dns.DnsQuestion(name, dns.A, 0), bytes(12))
+    assert lookups.list_unresolved() == ["dbb"]

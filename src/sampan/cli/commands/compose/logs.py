@@ -89,6 +89,18 @@ class ProjectLogFollower:
         )
 
 
+def _print_merged(
+    context: ComposeContext, flags: Flags, names: list[str], printer: LogPrinter
+) -> None:
+    """Print the lines of the services' current and removed containers in time order."""
+    from sampan.cli.commands.recorder.service_logs import read_service_logs
+
+    project = context.get_project_name()
+    services = [f"{project}/{name}" for name in names or [""]]
+    for container, _, text in read_service_logs(context.cli, flags, services, ("follow", "index")):
+        printer.print_line(container.removeprefix(f"{project}-"), text)
+
+
 def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     """Print the logs of the services' containers concurrently, each line with a name prefix.
 
@@ -104,6 +116,9 @@ def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) ->
     prefixed = not flags.get_bool("no-log-prefix")
     printer = LogPrinter(sys.stdout, coloured=coloured, prefixed=prefixed)
     printer.register(container.short_name for container in containers)
+    if flags.get_bool("all"):
+        _print_merged(context, flags, names, printer)
+        return
     query = make_logs_query(
         follow=flags.get_bool("follow"),
         tail=flags.get_text("tail"),
@@ -130,6 +145,7 @@ def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) ->
 LOGS = ComposeSubcommand(
     run_compose_logs,
     flags=(
+        Flag("--all", "Include removed containers, and merge the logs in time order"),
         Flag("-f, --follow", "Follow log output"),
         INDEX_FLAG,
         Flag("--no-color", "Produce monochrome output"),

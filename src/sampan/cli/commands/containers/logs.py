@@ -13,6 +13,11 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
 
     Raises InvalidArgument for an invalid --since or --until.
     """
+    if flags.get_bool("all"):
+        from sampan.cli.commands.recorder.service_logs import print_service_logs
+
+        print_service_logs(context, flags, names[0])
+        return
     if flags.get_bool("previous"):
         from sampan.cli.commands.recorder.history import print_previous_logs
 
@@ -43,6 +48,7 @@ LOGS = Command(
     run_logs,
     "[OPTIONS] CONTAINER",
     flags=(
+        Flag("--all", "Merge the logs of all containers of the service, including removed ones"),
         Flag("--details", "Show extra details provided to logs"),
         Flag("-f, --follow", "Follow log output"),
         Flag(

@@ -130,7 +130,8 @@ SAFETY = {
     "socket": LabelText(
         "discover",
         "Restrict the container's mount of /var/run/docker.sock: discover allows list, "
-        "inspect and events; watch adds logs and stats; restart adds start, stop and restart.",
+        "inspect and events; watch adds logs and stats; restart adds start, stop and restart; "
+        "diagnose is watch with status, why, domains and history.",
     ),
 }
 SWARM = {

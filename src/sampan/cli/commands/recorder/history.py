@@ -3,7 +3,11 @@
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.recorder.status import call_recorder, print_if_formatted
+from sampan.cli.commands.recorder.status import (
+    call_recorder,
+    make_directory_query,
+    print_if_formatted,
+)
 from sampan.cli.commands.system.events import read_time_query
 from sampan.cli.context import Context
 from sampan.cli.terminal import get_size
@@ -153,7 +157,7 @@ def print_previous_logs(context: Context, flags: Flags, name: str) -> None:
     """
     if flags.get_bool("follow"):
         raise Exit(1, "conflicting options: --previous and --follow")
-    lines = call_recorder(context, "GET", "history/log", [("name", name)])
+    lines = call_recorder(context, "GET", "history/log", [("name", name), *make_directory_query()])
     tail = flags.get_text("tail")
     times = {key: parse_since_until_ns(text) for key, text in read_time_query(flags)}
     for line in lines[max(0, len(lines) - int(tail)) :] if tail.isdecimal() else lines:

@@ -1,8 +1,9 @@
 """`sampan status` and `sampan why`: what is wrong now, and what has happened to one service."""
 
+import json
 import os
+import re
 import sys
-import textwrap
 import time
 from itertools import groupby
 
@@ -28,6 +29,8 @@ _YELLOW = "33"
 _CYAN = "36"
 _BOLD = "1"
 _DIM = "2"
+_COLOR_CODE = r"\033\[\d+m"
+_MIN_COLUMNS = 20
 _MAX_RECENT_EVENTS = 8
 _MAX_TIMELINE_LINES = 12
 _NO_RECORDER_MESSAGE = "this engine has no recorder: it is Docker, or an older Sampan"
@@ -48,6 +51,40 @@ def call_recorder(
         if error.message.endswith("page not found"):
             raise Exit(1, _NO_RECORDER_MESSAGE) from error
         raise
+
+
+def make_directory_query() -> list[tuple[str, str]]:
+    """Return the parameter with which the engine prefers the current directory's project."""
+    try:
+        directory = os.getcwd()
+    except FileNotFoundError:
+        return []
+    return [("directory", directory)] if directory.isprintable() else []
+
+
+def _measure(text: str) -> int:
+    return len(re.sub(_COLOR_CODE, "", text))
+
+
+def _wrap(text: str, indent: str = "  ") -> str:
+    """Wrap each line at spaces to the terminal's width; return the text unchanged for a pipe.
+
+    Continuation lines begin with `indent`. A long word is not split, so that it can be copied.
+    """
+    columns = get_size(1)[1]
+    if columns < _MIN_COLUMNS:
+        return text
+    rows = []
+    for line in text.split("\n"):
+        row = ""
+        for word in re.findall(r" *[^ ]+", line):
+            if _measure(row) > _measure(indent) and _measure(row + word) > columns:
+                rows.append(row)
+                row = indent + word.lstrip(" ")
+            else:
+                row += word
+        rows.append(row)
+    return "\n".join(rows)
 
 
 def colorize(text: str, colour: str) -> str:
@@ -74,11 +111,10 @@ def _format_event(fact: dict[str, Any], context: str = "") -> str:
 def _format_list_item(mark: str, text: str, command: str) -> str:
     """Format a list item wrapped to the terminal width, followed by a suggested command.
 
-    Terminals of 40 columns or fewer are not wrapped. An empty `command` adds no line.
+    An empty `command` adds no line.
     """
-    if (columns := get_size(1)[1]) > 40:
-        text = "\n    ".join(textwrap.wrap(text, columns - 4, break_on_hyphens=False))
-    return f"  {mark} {text}\n" + (command and f"    {colorize(f'→ {command}', _CYAN)}\n")
+    item = _wrap(f"  {mark} {text}\n", "    ")
+    return item + (command and f"    {colorize(f'→ {command}', _CYAN)}\n")
 
 
 def _format_problems(problems: list[dict[str, Any]]) -> str:
@@ -197,15 +233,30 @@ def _format_diagnosis(diagnosis: dict[str, Any] | None) -> str:
     return f"{colorize(text, _YELLOW)}\n"
 
 
+def _format_evidence(history: dict[str, Any]) -> str:
+    """Return the argument vector, unless the socket hides it, and the notes."""
+    lines = [
+        f"From {part['Origin']}: {json.dumps(part['Args'])}\n"
+        for part in history.get("Invocation", ())
+        if part["Args"]
+    ]
+    command = "  ".join(["Its command\n", *lines]) if lines else ""
+    notes = "".join(f"Note: {note['Text']}.\n" for note in history.get("Notes", ()))
+    return "\n".join(filter(None, [_wrap(command, "    "), _wrap(notes)]))
+
+
 def _format_advice(advice: list[dict[str, str]]) -> str:
     """Return one line for each piece of advice, with the commands aligned."""
     width = max((len(entry["Text"]) + 1 for entry in advice if entry["Command"]), default=0)
     lines = []
     for entry in advice:
-        if entry["Command"]:
-            lines.append(f"{entry['Text'] + ':':{width}} {colorize(entry['Command'], _CYAN)}\n")
-        else:
-            lines.append(f"{entry['Text']}.\n")
+        command = colorize(entry["Command"], _CYAN)
+        line = f"{entry['Text'] + ':':{width}} {command}\n"
+        if not command:
+            line = _wrap(f"{entry['Text']}.\n")
+        elif _wrap(line) != line:  # a line break would split the command when it is pasted
+            line = _wrap(f"{entry['Text']}:\n") + f"  {command}\n"
+        lines.append(line)
     return "".join(lines)
 
 
@@ -217,7 +268,7 @@ def run_why(context: Context, flags: Flags, args: list[str]) -> None:
     """
     times = read_time_query(flags)
     query = [("name", " ".join(args)), ("limit", "2000"), ("near", "1"), *times]
-    history = call_recorder(context, "GET", "history", query)
+    history = call_recorder(context, "GET", "history", query + make_directory_query())
     if print_if_formatted(context, flags, history):
         return
     headline = history["Headline"]
@@ -237,16 +288,18 @@ def run_why(context: Context, flags: Flags, args: list[str]) -> None:
             f"Nothing is recorded about {' '.join(args)}. The closest match is {subject}.\n"
         )
     requests = "".join(map(_format_requests, history.get("Requests", ())))
-    lines = "".join(f"  {colorize('│', _DIM)} {line}\n" for line in history["Lines"])
+    margin = f"  {colorize('│', _DIM)} "
+    lines = _wrap("".join(f"{margin}{line}\n" for line in history["Lines"]), f"{margin}  ")
     timeline = _format_timeline(subject, history["Facts"])
     if len(timeline) > _MAX_TIMELINE_LINES and not flags.get_text("since"):
         timeline[:-_MAX_TIMELINE_LINES] = ["  … --since shows earlier events\n"]
     parts = [
-        summary + (history["Now"] and f"Now: {history['Now']}\n"),
-        _format_diagnosis(history.get("Diagnosis")),
+        _wrap(summary + (history["Now"] and f"Now: {history['Now']}\n")),
+        _wrap(_format_diagnosis(history.get("Diagnosis"))),
         lines and f"Its last log lines\n{lines}",
-        requests and f"Requests\n{requests}",
-        "".join(["What happened\n", *timeline]) if timeline else "",
+        _format_evidence(history),
+        requests and _wrap(f"Requests\n{requests}", "    "),
+        _wrap("".join(["What happened\n", *timeline]), "    ") if timeline else "",
         _format_advice(history["Advice"]),
     ]
     context.out("\n".join(filter(None, parts)))

@@ -186,7 +186,7 @@ def _render_verbose(usage: Usage, format_text: str) -> str:
 def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """Print the disk usage by kind, or with --verbose by object.
 
-    Without --format, the summary adds a Trash row if the trash is not empty.
+    Without --format, the summary adds rows for the trash and its logs, unless they are empty.
     """
     usage = context.client.get("/system/df")
     format_text = flags.get_text("format")
@@ -201,9 +201,13 @@ def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None
         _make_volumes_row(usage),
         _make_cache_row(usage),
     ]
-    if not format_text and (trash := (context.client.find("/trash") or {}).get("Items")):
+    report = {} if format_text else context.client.find("/trash") or {}
+    if trash := report.get("Items"):
         total = sum(item["Size"] for item in trash)
         rows.append(_make_row("Trash", len(trash), 0, total, _format_reclaimable(total, total)))
+    if size := report.get("LogSize"):
+        reclaimable = _format_reclaimable(size, size)
+        rows.append(_make_row("Retained Logs", report["LogCount"], 0, size, reclaimable))
     context.out(_make_summary_listing().render(rows, format_text))
 
 

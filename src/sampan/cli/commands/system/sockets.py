@@ -25,7 +25,7 @@ def run_create(context: Context, flags: Flags, names: list[str]) -> None:
     Raises Exit without --for, and EngineTooOld if the engine has no restricted sockets.
     """
     if not flags.get_text("for"):
-        raise Exit(1, "specify the access level: --for discover, watch or restart")
+        raise Exit(1, "specify the access level: --for discover, watch, restart or diagnose")
     context.client.require(RESTRICTED_SOCKETS, "socket create")
     body = {"Name": names[0], "Level": flags.get_text("for"), "Group": flags.get_text("group")}
     context.out(f"{context.client.post(_SOCKETS_PATH, body=body)['Path']}\n")
@@ -54,7 +54,7 @@ CREATE = Command(
     run_create,
     "[OPTIONS] NAME",
     flags=(
-        Flag("--for string", "Access level: discover, watch or restart"),
+        Flag("--for string", "Access level: discover, watch, restart or diagnose"),
         Flag("--group string", "Group that may use it (default: the main socket's group)"),
     ),
 )

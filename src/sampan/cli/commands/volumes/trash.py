@@ -84,10 +84,9 @@ def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> None:
     if flags.get_bool("force") or context.confirm(
         f"WARNING! This will permanently delete {description}."
     ):
-        items = call_trash_api(context, "/trash/empty", [("name", name) for name in names])["Items"]
-        context.out(
-            f"Total reclaimed space: {format_human_size(sum(entry['Size'] for entry in items))}\n"
-        )
+        report = call_trash_api(context, "/trash/empty", [("name", name) for name in names])
+        size = sum(entry["Size"] for entry in report["Items"]) + report.get("LogSize", 0)
+        context.out(f"Total reclaimed space: {format_human_size(size)}\n")
 
 
 UNDO = Command(run_undo, "")

@@ -68,11 +68,18 @@ class ContainerLogs(ContainerOperation, kw_only=True):
         """Yield the container's log in batches of records. Raises Unsupported."""
         self._check_readable(container)
         if not (options.follow or _is_in_journal(container)):
-            stored = reader.read_log(Path(container.log_path), **_make_reader_options(options))
-            while batch := await self.workers.run(next, stored, None):
+            async for batch in self.read_file(Path(container.log_path), options):
                 yield batch
             return
         async for batch in self._read_live(container, options):
+            yield batch
+
+    async def read_file(
+        self, path: Path, options: LogSelection
+    ) -> AsyncGenerator[list[JsonLogRecord], None]:
+        """Yield the records of a log file and its rotated files in batches, without following."""
+        stored = reader.read_log(path, **_make_reader_options(options))
+        while batch := await self.workers.run(next, stored, None):
             yield batch
 
     async def read_last(self, container: Container, count: int) -> list[JsonLogRecord]:

@@ -36,6 +36,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.spans import span
+from sampan.logs.excerpt import select_lines
 from sampan.runtime.restart import RestartDecision
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import ExitStatus
@@ -44,6 +45,7 @@ from sampan.wire.extensions.labels import TRASH
 log = logging.getLogger(__name__)
 
 RECORDED_LOG_LINES = 200
+_SEARCHED_LOG_LINES = 2000  # for an error that a long stack trace follows
 
 
 class ExitHandler(ContainerOperation, kw_only=True):
@@ -162,6 +164,11 @@ class ExitHandler(ContainerOperation, kw_only=True):
     ) -> None:
         """Record the exit with the last log lines, before a removal can delete the log."""
         lines = await self.logs.read_last(container, RECORDED_LOG_LINES)
+        if run_exit.status.code and not run_exit.is_requested and len(lines) >= RECORDED_LOG_LINES:
+            lines = await self.logs.read_last(container, _SEARCHED_LOG_LINES)
+            texts = [line.log for line in lines]
+            indexes = await self.workers.run(select_lines, texts, RECORDED_LOG_LINES)
+            lines = [lines[index] for index in indexes]
         self.events.record_exit(container, replace(run_exit, lines=lines))
 
     def _publish_die(self, previous: Container, updated: Container, status: ExitStatus) -> None:

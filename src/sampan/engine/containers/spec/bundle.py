@@ -185,7 +185,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
         temp_dir = self.paths.rootfs_mounts
         spec_mounts.check_mounted_files(container)
         with act_as(root_ids):
-            spec_mounts.create_bind_sources(container.mounts)
+            self.live.created_sources.extend(spec_mounts.create_bind_sources(container.mounts))
             create_placeholders(rootfs)
             workdir.ensure(rootfs, container.config.WorkingDir or "/")
         etc = find_etc_paths(container, self.registry, self.paths)

@@ -205,11 +205,12 @@ def check_mounted_files(container: Container) -> None:
         )
 
 
-def create_bind_sources(points: Iterable[MountPoint]) -> None:
+def create_bind_sources(points: Iterable[MountPoint]) -> list[str]:
     """Create the missing host directories of `-v`; raise NoBindSource for others. Blocks.
 
-    Raises InvalidArgument if a directory cannot be created.
+    Returns the created directories. Raises InvalidArgument if a directory cannot be created.
     """
+    created = []
     for point in points:
         if point.type != "bind":
             continue
@@ -224,6 +225,8 @@ def create_bind_sources(points: Iterable[MountPoint]) -> None:
             raise InvalidArgument(
                 f"error while creating mount source path '{point.source}': {error}"
             ) from error
+        created.append(point.source)
+    return created
 
 
 def create_temp_mount_point(parent: Path, *, is_directory: bool) -> Path:
