@@ -30,6 +30,10 @@ _METADATA_NAME = "log.json"
 _LOG_NAME = "json.log"
 
 
+class _Header(msgspec.Struct):
+    version: int
+
+
 class ArchivedLog(msgspec.Struct, frozen=True, kw_only=True):
     """A removed container's log. `max_bytes` is the container's rotation limit."""
 
@@ -59,10 +63,12 @@ class LogArchive:
         self._logs: dict[str, ArchivedLog] = {}
 
     def load(self) -> None:
-        """Read the archives, and delete incomplete ones. Call at startup."""
+        """Read the archives, skip newer formats, and delete incomplete archives. Call at startup."""
         for directory in list(self._directory.glob("*")):
             try:
                 metadata = (directory / _METADATA_NAME).read_bytes()
+                if msgspec.json.decode(metadata, type=_Header).version > _FORMAT_VERSION:
+                    continue
                 self._logs[directory.name] = msgspec.json.decode(metadata, type=ArchivedLog)
             except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
                 shutil.rmtree(directory, ignore_errors=True)

@@ -26,6 +26,8 @@ async def test_work_on_a_full_disk_continues_while_the_trash_can_free_space(need
 
     trash = Mock(delete=delete, list_entries=entries.copy, list_measured=dict, image_parts={})
     trash.list_ids = lambda: {entry.id for entry in entries}
+    trash.is_empty = lambda: not entries
+    trash.logs.list_logs = list
     trash.measure_spare_bytes = lambda: disk.free
     trash.measure_max_bytes = lambda: 9
     stores = dict.fromkeys(Stores.__annotations__) | {"workers": Workers()}

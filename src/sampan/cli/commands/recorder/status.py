@@ -11,6 +11,7 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.system.events import read_time_query
 from sampan.cli.context import Context
 from sampan.cli.output import render_document
+from sampan.cli.screen.line_width import measure_width
 from sampan.cli.terminal import get_size
 from sampan.cli.type_hints import Any
 from sampan.errors import SampanError
@@ -63,7 +64,7 @@ def make_directory_query() -> list[tuple[str, str]]:
 
 
 def _measure(text: str) -> int:
-    return len(re.sub(_COLOR_CODE, "", text))
+    return measure_width(re.sub(_COLOR_CODE, "", text))
 
 
 def _wrap(text: str, indent: str = "  ") -> str:
