@@ -12,7 +12,7 @@ _ERROR = compile_lazily(
     r"|\wException\b|Error \[|level\W{1,4}(error|fatal)"
 )
 # Stack frames are indented, except in PHP. Node.js ends with the error's fields and its version.
-_STACK_TRACE = compile_lazily(r"\s|$|#\d+ |\}\s*$|Node\.js v\d")
+_STACK_TRACE = compile_lazily(r"\s|$|#\d+ |\}\s*$|Emitted 'error' event|Node\.js v\d")
 
 
 def strip_colors(line: str) -> str:

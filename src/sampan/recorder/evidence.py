@@ -8,7 +8,7 @@ from sampan.engine.containers.kinds import JOB_RUN, TASK
 from sampan.engine.containers.live import LiveContainers
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.symptoms import Examination, SymptomKind, find_symptom
-from sampan.engine.diagnosis.invocation import describe_command
+from sampan.engine.diagnosis.invocation import describe_check_command, describe_command
 from sampan.lib.units import NANOS
 from sampan.recorder import facts
 from sampan.wire.recorder.records import EvidenceNote, RecordedFact, SubjectTimeline
@@ -31,6 +31,9 @@ async def add_evidence(
         for member in members:
             if member.id == headline.ContainerId and headline.Kind in _EXIT_KINDS:
                 timeline = replace(timeline, Invocation=describe_command(member))
+            elif member.id == headline.ContainerId and headline.Kind == facts.UNHEALTHY:
+                commands = describe_command(member) + describe_check_command(member)
+                timeline = replace(timeline, Invocation=commands)
         if headline.Diagnosis or headline.Notes:
             return replace(timeline, Diagnosis=headline.Diagnosis, Notes=list(headline.Notes))
     current = [member for member in members if _needs_diagnosis(member, timeline)]

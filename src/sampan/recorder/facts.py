@@ -49,7 +49,8 @@ FAILURE_KINDS = CRASH_KINDS | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAILURE, 
 CRASH_LOOP_THRESHOLD = 3
 RECOVERED = "recovered"  # the `Ending` of a problem whose subject runs
 DISMISSED = "dismissed"  # the `Ending` of a problem that a user dismissed
-QUOTING_KINDS = (UNHEALTHY, UPDATE_FAILED, RESOLVED)  # the kinds that may hold a container's output
+# The kinds that may hold a container's output, or the names that it looked up.
+QUOTING_KINDS = (UNHEALTHY, UPDATE_FAILED, RESOLVED, EXITED, FAILED)
 # Prefixes of `What` that distinguish the two containers of an update.
 OLD_CONTAINER = "(old container) "
 NEW_CONTAINER = "(new container) "
@@ -166,10 +167,12 @@ def add_text(fact: RecordedFact) -> RecordedFact:
 def drop_quote(fact: RecordedFact) -> RecordedFact:
     """Return the fact, and the problem that it resolves, without the output of a health check.
 
-    Clears `Text` where it removes output.
+    Also drops the quotes of its notes. Clears `Text` where it removes output.
     """
     if fact.Problem:
         return replace(fact, Problem=drop_quote(fact.Problem))
+    if fact.Notes:
+        fact = replace(fact, Notes=tuple(note.drop_quote() for note in fact.Notes))
     if fact.Kind == UNHEALTHY:  # older releases didn't mark the quote
         return replace(fact, Detail=FAILING_CHECK_DETAIL, Quote="", Text="")
     if fact.Quote:

@@ -209,7 +209,7 @@ class RecorderJournal:
 
         No trace remains in the database files. Raises Unavailable.
         """
-        statement = "SELECT id, body FROM records WHERE number = 0 AND kind IN (?, ?, ?)"
+        statement = "SELECT id, body FROM records WHERE number = 0 AND kind IN (?, ?, ?, ?, ?)"
         changes = []
         for key, body in self.store.query(statement, *QUOTING_KINDS):
             fact = decode_row(body, RecordedFact)

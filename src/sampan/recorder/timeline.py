@@ -145,18 +145,23 @@ class Timelines(BaseComponent):
                     )
         if (headline := timeline.Headline) is None:
             return _add_facts(timeline, outages)
-        texts = timeline.Lines
-        current = self.logs.registry.find(headline.ContainerId or "/")
-        if current and headline.Since and current.state.started_ns < headline.Time * NANOS:
-            texts = texts or [
-                record.log for record in await self.logs.read_last(current, _MAX_READ_LINES)
-            ]
-        shown = (
-            make_excerpt(texts, _MAX_SHOWN_LINES) if headline.Since else texts[-_MAX_SHOWN_LINES:]
-        )
-        lines = [sanitize_line(strip_colors(text)) for text in shown]
+        lines = await self._read_excerpt(timeline, headline)
         advice = list(self._advise(timeline, headline, members))
         return _add_facts(replace(timeline, Lines=lines, Advice=advice), outages)
+
+    async def _read_excerpt(self, timeline: SubjectTimeline, headline: RecordedFact) -> list[str]:
+        """Return an excerpt of the saved lines, or else of a failing container's current log."""
+        texts = timeline.Lines
+        # A server that responds with errors has no recorded failure, but may have notes.
+        has_symptom = bool(headline.Since or timeline.Notes)
+        current = self.logs.registry.find(headline.ContainerId or "/")
+        if current and has_symptom and not texts:
+            is_same_run = current.state.started_ns < headline.Time * NANOS
+            if is_same_run or not headline.Since:
+                records = await self.logs.read_last(current, _MAX_READ_LINES)
+                texts = [record.log for record in records]
+        shown = make_excerpt(texts, _MAX_SHOWN_LINES) if has_symptom else texts[-_MAX_SHOWN_LINES:]
+        return [sanitize_line(strip_colors(text)) for text in shown]
 
     def _read_outages(
         self, domains: Sequence[str], since_s: float, end_s: float

@@ -259,7 +259,7 @@ def test_unrelated_crash_is_not_blamed_on_a_starting_database(engine, compose, n
     engine.docker("wait", f"{name}-web-1")
     story = await_note(engine, f"{name}/web", "peer")
     assert story.index("│ Error: no module") < story.index(
-        "Note: it looked up db, which listens on no"
+        "Note: it looked up db, which was listening on no"
     )
     assert "Start it again" not in story
 
@@ -272,6 +272,13 @@ def test_failed_update_retains_the_new_containers_lookups(engine, compose, name)
     story = await_note(engine, f"{name}/web", "lookup")
     assert '"dbb", which did not resolve; similar names on its networks: db' in story
     assert "(new container) exited with status 1" in story
+    engine.sampan("trash", "empty", "-f")
+    assert "it looked up a name," in engine.sampan("why", f"{name}/web").stdout
+
+
+def test_running_container_with_failed_connections_shows_its_log(engine, name):
+    engine.docker("run", "-d", "--name", name, BUSYBOX, "sh", "-c", "nc 127.0.0.1 1; sleep 600")
+    eventually(lambda: "Connection refused" in await_note(engine, name, "connections"))
 
 
 def test_shell_without_input(engine, name):

@@ -53,6 +53,7 @@ def test_logs_survive_updates_and_a_restart_until_the_trash_is_emptied(engine, d
     merged = engine.sampan("compose", "-p", "shop", "logs", "--all").stdout
     assert merged.startswith("web-1  | 1\nweb-1  | 2\n")
     assert "conflicting options" in engine.sampan("logs", "--all", "-f", "web", check=False).stderr
+    assert engine.sampan("logs", "--all", "shop/wbe", check=False).returncode
     with Served(engine.host, tmp_path) as served:
         assert "(removed)" in served.read("service?name=shop/web&q=123")
     assert "Retained Logs" in engine.sampan("system", "df").stdout

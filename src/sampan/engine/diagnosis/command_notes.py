@@ -16,6 +16,7 @@ from sampan.wire.recorder.arguments import is_plain_program
 from sampan.wire.recorder.records import EvidenceNote
 
 _OPERATORS = frozenset({"&&", "||", "|", ">", ">>", "&"})
+_INTERPRETERS = SHELLS | {"irb", "jshell", "node", "perl", "php", "python", "python3", "ruby"}
 _VARIABLE = re.compile(r"\$\{?(\w+)")
 _MAX_NAMES = 5
 
@@ -65,12 +66,14 @@ def describe_early_exit(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
             "its main process exited right after the start, which stops the container and "
             "kills any process that runs in the background",
         )
-    if len(config.Cmd or container.argv) == 1 and not (config.OpenStdin or config.Tty):
-        yield EvidenceNote(
-            "stdin",
-            "its command has no arguments and its standard input is closed; "
-            "a shell or an interpreter then exits immediately",
-        )
+        if config.Entrypoint and config.Cmd:
+            text = "its command is only passed to the entrypoint as arguments"
+            yield EvidenceNote("arguments", f"{text}; the entrypoint decides whether to run it")
+    program, *arguments = config.Cmd or container.argv
+    program = posixpath.basename(program)
+    if program in _INTERPRETERS and not (arguments or config.OpenStdin or config.Tty):
+        text = f"{program} without arguments reads its standard input, which was closed"
+        yield EvidenceNote("stdin", text)
 
 
 def describe_health_check(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:

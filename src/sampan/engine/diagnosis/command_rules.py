@@ -7,6 +7,7 @@ import signal
 from sampan.engine.containers.symptoms import SymptomKind
 from sampan.engine.diagnosis.evidence import CommandFile, ContainerEvidence, Explanation
 from sampan.oci.platform import host_platform
+from sampan.wire.recorder.arguments import is_plain_program
 from sampan.wire.recorder.commands import join_command
 
 SHELLS = frozenset({"sh", "bash", "ash", "dash", "zsh"})
@@ -68,6 +69,8 @@ def explain_missing_shell(evidence: ContainerEvidence) -> Explanation | None:
     """
     command = _find_failed_command(evidence)
     if not command or command.path or posixpath.basename(command.name) not in SHELLS:
+        return None
+    if not is_plain_program(command.name):  # a whole command line that ends with a shell
         return None
     if evidence.files.has_shell:
         return Explanation(f"the image does not have {command.name}", "use /bin/sh instead")

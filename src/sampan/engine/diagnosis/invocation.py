@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.health_rules import make_probe
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.recorder.records import CommandPart
 
@@ -32,6 +33,12 @@ def describe_command(container: Container) -> list[CommandPart]:
         CommandPart(command, config.Cmd or []),
     ]
     return [part for part in parts if part.Args]
+
+
+def describe_check_command(container: Container) -> list[CommandPart]:
+    """Return the argument vector of the health check, if the container has one."""
+    probe = make_probe(container.config.Healthcheck, container.config.Shell)
+    return [CommandPart("its health check", list(probe.argv))] if probe else []
 
 
 def find_dropped_operator(container: Container) -> str:

@@ -3,8 +3,12 @@
 import re
 from collections.abc import Iterator
 from difflib import get_close_matches
+from itertools import filterfalse
 
+from sampan.engine.containers.create.explicit_settings import SHORT_ID
 from sampan.engine.containers.kinds import TASK
+from sampan.engine.containers.symptoms import SymptomKind
+from sampan.engine.diagnosis.environment import LOOPBACK_HOSTS
 from sampan.engine.diagnosis.evidence import ContainerEvidence, ListeningPorts, PeerEvidence
 from sampan.engine.diagnosis.peers import get_display_name
 from sampan.engine.diagnosis.port_rules import format_ports
@@ -13,6 +17,7 @@ from sampan.wire.recorder.formatting import format_rough_duration
 from sampan.wire.recorder.records import EvidenceNote
 
 _MAX_NAMES = 3
+_MAX_CANDIDATES = 8
 
 
 def describe_lookups(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
@@ -21,7 +26,9 @@ def describe_lookups(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
     variables = {reference.host.lower(): reference.variable for reference in evidence.references}
     container = evidence.container
     own_names = {container.name, container.config.Hostname, get_display_name(container)}
-    candidates = sorted(set(evidence.resolvable_names) - own_names)
+    # Shortest first: service names come before container names.
+    names = set(evidence.resolvable_names) - own_names - LOOPBACK_HOSTS
+    candidates = sorted(sorted(filterfalse(SHORT_ID.fullmatch, names)), key=len)
     for name in evidence.unresolved_names[-_MAX_NAMES:]:
         quote = f'"{name}"'
         origin = f" (the host in {variables[name]})" if name in variables else ""
@@ -31,6 +38,8 @@ def describe_lookups(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
                 text += f"; {peers[name].name} was not running"
         elif similar := get_close_matches(name, candidates, _MAX_NAMES):
             text += f"; similar names on its networks: {', '.join(similar)}"
+        elif candidates and "." not in name:
+            text += f"; names on its networks include {', '.join(candidates[:_MAX_CANDIDATES])}"
         yield EvidenceNote("lookup", text, quote)
 
 
@@ -39,26 +48,26 @@ def describe_connections(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
     counters = evidence.counters
     if not (counters and evidence.failed_connections):
         return
-    text = (
-        f"{evidence.failed_connections} of its {counters.attempted} TCP connection attempts failed"
-    )
+    share = f"{evidence.failed_connections} of its {counters.attempted}"
+    text = f"{share} TCP connection attempts since the start failed"
     if counters.attempted == 1:
         text = "its only TCP connection attempt failed"
-    yield EvidenceNote("connections", f"since its start, {text}")
+    yield EvidenceNote("connections", text)
     peers = [peer for peer in evidence.peers if peer.is_resolvable and peer.listening]
     peers.sort(key=lambda peer: not peer.is_looked_up)
-    for description in list(dict.fromkeys(map(_describe_peer, peers)))[:_MAX_NAMES]:
+    descriptions = [_describe_peer(evidence, peer) for peer in peers]
+    for description in list(dict.fromkeys(descriptions))[:_MAX_NAMES]:
         yield EvidenceNote("peer", description)
     if evidence.host_listening:
         listening = _select_mentioned_ports(evidence, evidence.host_listening)
-        yield EvidenceNote("host", f"the host {_format_listeners(listening)}")
+        yield EvidenceNote("host", f"the host {_format_listeners(evidence, listening)}")
 
 
-def _describe_peer(peer: PeerEvidence) -> str:
+def _describe_peer(evidence: ContainerEvidence, peer: PeerEvidence) -> str:
     """Say where a peer listens, and which of its port numbers are valid only on the host."""
     listening = peer.listening or ListeningPorts()
     subject = f"it looked up {peer.name}, which" if peer.is_looked_up else peer.name
-    text = f"{subject} {_format_listeners(listening)}"
+    text = f"{subject} {_format_listeners(evidence, listening)}"
     host_ports = {port.host_port for port in peer.container.ports} - listening.reachable
     if host_ports and listening.reachable and peer.container.host.PortBindings:
         text += f"; the published {format_ports(host_ports)} can be used only through the host"
@@ -78,8 +87,11 @@ def _select_mentioned_ports(
     return ListeningPorts(listening.reachable, listening.loopback_only)
 
 
-def _format_listeners(listening: ListeningPorts) -> str:
-    """Return a phrase such as "listens on port 80, and on UDP port 53"."""
+def _format_listeners(evidence: ContainerEvidence, listening: ListeningPorts) -> str:
+    """Return a phrase such as "listens on port 80, and on UDP port 53".
+
+    A failure's notes are read later, so they use the past tense.
+    """
     parts = []
     if listening.reachable:
         parts.append(format_ports(listening.reachable))
@@ -87,7 +99,8 @@ def _format_listeners(listening: ListeningPorts) -> str:
         parts.append(f"{format_ports(listening.loopback_only)} only on its loopback interface")
     if listening.udp:
         parts.append(f"UDP {format_ports(listening.udp)}")
-    return f"listens on {', and on '.join(parts) or 'no port'}"
+    verb = "listens" if evidence.symptom.kind is SymptomKind.NONE else "was listening"
+    return f"{verb} on {', and on '.join(parts) or 'no port'}"
 
 
 def describe_ports(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
@@ -96,9 +109,11 @@ def describe_ports(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
     if listening is None:
         return
     container = evidence.container
-    text = f"it {_format_listeners(listening)}"
+    text = f"it {_format_listeners(evidence, listening)}"
     is_published = evidence.published or container.ports
     is_routed = is_published or DOMAIN in container.control_labels or container.kind is TASK
+    if listening.loopback_only & evidence.published.keys() and not listening.reachable:
+        return  # the rule `loopback` reports this
     if evidence.serves_no_port:
         uptime = format_rough_duration(evidence.uptime_s)
         published = format_ports(evidence.published)

@@ -44,10 +44,12 @@ class ServiceLogs(BaseComponent):
     archive: LogArchive
 
     def find_service(self, name: str) -> str:
-        """Return the service of a container's name or ID, or ""; `PROJECT/...` is unchanged."""
-        if "/" in name:
+        """Return the service of a container's name or ID, or ""; a known key is unchanged."""
+        sources = self._list_sources()
+        is_project = name.endswith("/")
+        if is_project or any(name == source.service for source in sources):
             return name
-        for source in reversed(self._list_sources()):
+        for source in reversed(sources):
             if name == source.name or (len(name) >= SHORT_ID_LENGTH and source.id.startswith(name)):
                 return source.service
         return ""

@@ -42,7 +42,7 @@ class EvidenceNote(Wire, frozen=True):
 
 
 class CommandPart(Wire, frozen=True):
-    """A container's entrypoint or command, and where it was set. Never stored."""
+    """A container's entrypoint, command or health check, and where it was set. Never stored."""
 
     Origin: str
     Args: list[str]
@@ -151,7 +151,7 @@ class SubjectTimeline(Wire, frozen=True, kw_only=True):
     Diagnosis: "Diagnosis | None" = None
     Advice: "list[Advice]" = []  # quoted, because the field shadows the class
     Notes: list[EvidenceNote] = []
-    Invocation: list[CommandPart] = []  # of a container that has exited or failed to start
+    Invocation: list[CommandPart] = []  # of a container that has exited or failed
 
 
 class RunLine(Wire, frozen=True):
