@@ -177,7 +177,7 @@ def test_logs_lists_the_accepted_time_formats(sampan, engine):
         ("restore --from /mnt/other --backup ", ""),
         ("restore --from=/mnt/other --dump ", ""),
         ("compose -p ", "blog"),
-        ("socket create --for ", "discover restart watch"),
+        ("socket create --for ", "diagnose discover restart watch"),
         ("socket rm ", "traefik"),
         ("alerts rm ", "46979332"),
         ("alerts dismiss ", "shop/web"),
