@@ -117,7 +117,9 @@ def read_rows(
 ) -> list[list[str]]:
     """Return the well-formed rows in the first `max_bytes` of `etc/passwd` or `etc/group`.
 
-    A file that is missing, unreadable or not a regular file has no rows.
+    Missing trailing fields are empty, as in Docker. A row without valid IDs is ignored, whereas
+    Docker reads those IDs as 0. A file that is missing, unreadable or not a regular file has no
+    rows.
     """
     try:
         fd = open_regular_beneath(rootfs, path)
@@ -126,8 +128,15 @@ def read_rows(
     with os.fdopen(fd, "rb") as source:
         text = source.read(max_bytes).decode(errors="replace")
     id_columns = slice(2, 4 if path == "etc/passwd" else 3)
-    rows = (line.strip().split(":") for line in text.splitlines() if not line.startswith("#"))
-    return [row for row in rows if len(row) >= columns and all(map(_is_id, row[id_columns]))]
+    rows = []
+    # Not `splitlines`, which also splits at characters that a user's full name can contain.
+    for line in text.split("\n"):
+        row = line.strip().split(":")
+        row += [""] * (columns - len(row))
+        ids = row[id_columns]
+        if not row[0].startswith("#") and all(_is_id(field.removeprefix("+")) for field in ids):
+            rows.append(row)
+    return rows
 
 
 def _is_id(text: str) -> bool:

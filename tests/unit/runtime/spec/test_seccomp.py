@@ -118,8 +118,9 @@ ALLOW = 0x7FFF0000
 ERRNO = 0x00050000
 
 
-def answer(program, architecture, number):
-    """What the kernel would answer to a system call with zeros as arguments."""
+def answer(program, architecture, number, argument=0):
+    """Return the filter's verdict on a system call; all arguments but the first are zero."""
+    words = {0: number, 4: architecture, 16: argument & 0xFFFFFFFF, 20: argument >> 32}
     steps = list(struct.iter_unpack("=HBBI", program))
     at = word = 0
     while True:
@@ -127,7 +128,7 @@ def answer(program, architecture, number):
         at += 1
         match code:
             case 0x20:
-                word = {0: number, 4: architecture}.get(value, 0)
+                word = words.get(value, 0)
             case 0x54:
                 word &= value
             case 0x05:
@@ -164,3 +165,19 @@ def test_a_default_allow_profile_allows_newer_system_calls():
     profile = {"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}
     program = compile_filter({**profile, "architectures": ["SCMP_ARCH_X86_64"]})
     assert answer(program, X86_64, 600) == ALLOW
+
+
+@pytest.mark.parametrize(
+    ("machine", "architecture", "socket", "personality", "clone"),
+    [("x86_64", X86_64, 41, 135, 56), ("aarch64", ARM64, 198, 92, 220)],
+)
+def test_upper_bits_that_the_kernel_ignores_bypass_no_rule(
+    machine, architecture, socket, personality, clone
+):
+    program = compile_filter(resolved(machine))
+    # AF_ALG, AF_VSOCK, ADDR_NO_RANDOMIZE and CLONE_NEWUSER
+    for number, value in [(socket, 38), (socket, 40), (personality, 0x40000), (clone, 0x10000000)]:
+        for upper in (0, 1 << 32, 0xFFFFFFFF << 32):
+            assert answer(program, architecture, number, upper | value) == ERRNO | errno.EPERM
+    for family in set(range(46)) - {38, 40}:
+        assert answer(program, architecture, socket, family) == ALLOW

@@ -109,3 +109,20 @@ def test_a_device_node_at_etc_passwd_is_not_opened(rootfs):
         assert resolve_user(rootfs, "0").uid == 0
     finally:
         os.close(writer)
+
+
+@pytest.mark.parametrize("text", ["app", "1000"])
+@pytest.mark.parametrize(
+    ("line", "home"),
+    [
+        ("app:x:1000:1001::/home/app", "/home/app"),
+        ("app:x:1000:1001", "/"),
+        ("app:x:+1000:+1001::/home/app:/bin/sh:more", "/home/app"),
+        ("app:x:1000:1001:first\flast:/home/app:/bin/sh\r", "/home/app"),
+    ],
+)
+def test_irregular_rows_are_read_as_docker_reads_them(rootfs, text, line, home):
+    (rootfs / "etc/passwd").write_text(f"{line}\n")
+    (rootfs / "etc/group").write_text("staff:x:50\n  #old:x:60:app\n")
+    user = resolve_user(rootfs, text, ["staff"])
+    assert (user.uid, user.gid, user.additional_gids, user.home) == (1000, 1001, (1001, 50), home)
