@@ -13,6 +13,8 @@ from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import InvalidDigest, UnsupportedAlgorithm, parse_digest
 
+MAX_INDEX_DEPTH = 8  # real images have one index, or two
+
 
 class InvalidManifest(InvalidArgument):
     pass
@@ -118,3 +120,9 @@ def drop_nulls(value: Any) -> Any:
     if isinstance(value, list):
         return [drop_nulls(entry) for entry in value]
     return value
+
+
+def check_index_depth(depth: int) -> None:
+    """Raise InvalidManifest if an index is nested too deeply; the outermost has depth 1."""
+    if depth > MAX_INDEX_DEPTH:
+        raise InvalidManifest(f"image indexes are nested more than {MAX_INDEX_DEPTH} levels deep")

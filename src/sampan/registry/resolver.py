@@ -18,7 +18,7 @@ from sampan.errors import DataLoss, InvalidArgument, NotFound, Unsupported
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, InvalidDigest, parse_digest, sha256_of
-from sampan.oci.manifest import Index, Manifest, parse_manifest
+from sampan.oci.manifest import Index, Manifest, check_index_depth, parse_manifest
 from sampan.oci.platform import host_platform, select_manifest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
 from sampan.registry.client import MIRROR_ERRORS, PULL_ACTIONS, Repository, is_missing
@@ -194,7 +194,10 @@ async def _select_manifest(
     """
     document = _parse_blob(root)
     blob = root
-    while isinstance(document, Index):  # an index of indexes is legal; digests can't loop
+    depth = 0
+    while isinstance(document, Index):  # an index of indexes is legal
+        depth += 1
+        check_index_depth(depth)
         entry = select_manifest(document, platform or host_platform())
         if (
             find_stored

@@ -110,7 +110,7 @@ class GarbageCollector(StoreUser, kw_only=True):
 
     def _sweep_documents(self) -> None:
         """Delete the `layer_documents` of layers that no image has."""
-        for documents in self.layer_documents:
+        for documents in (self.images.verifier.documents, *self.layer_documents):
             if unused := set(documents.list_ids("")):
                 for image in self.images.list():
                     unused.difference_update(image.spec.rootfs.diff_ids)

@@ -54,6 +54,12 @@ class LocalLayer(Struct, frozen=True):
     blob: Descriptor
 
 
+def list_layers(image: Image) -> list[LocalLayer]:
+    """Return the image's layers, base first; none for an image without blobs."""
+    pairs = zip(image.spec.rootfs.diff_ids, image.layers, strict=False)
+    return [LocalLayer(diff_id, blob) for diff_id, blob in pairs]
+
+
 def top_layer(image: Image) -> LocalLayer | None:
     """Return the layer that the image's last step made; None if it changed no file."""
     if not image.layers or not image.spec.history or image.spec.history[-1].empty_layer:

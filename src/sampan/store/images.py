@@ -8,15 +8,20 @@ import re
 import threading
 from collections.abc import Mapping, Sequence
 
+import msgspec
+
 from sampan.lib.go import gotime
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import SHA256_PREFIX, Digest, InvalidDigest, parse_digest
+from sampan.oci.manifest import Manifest
 from sampan.oci.platform import Platform, PlatformMismatch, find_best_platform, host_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
-from sampan.store.image_records import Image, NamedImage
+from sampan.store.image_records import Image, LocalLayer, NamedImage, list_layers
 from sampan.store.image_rows import RECLAIM_QUERY, ImageRows, Images, NoSuchImage
 from sampan.store.image_uses import ImageUses
+from sampan.store.layer_verifier import LayerVerifier, WrongLayerBlob
+from sampan.store.leases import Lease
 from sampan.store.metadata import Database
 from sampan.store.pruned_images import PrunedImages
 from sampan.store.root_manifests import (
@@ -48,6 +53,7 @@ class ImageStore(ImageRows):
         self.root_manifests = RootManifests(database, content)
         self.uses = ImageUses(database, self, self.root_manifests)
         self.pruned = PrunedImages(database, self.uses)
+        self.verifier = LayerVerifier(database, content)
         self._publish_lock = threading.Lock()
 
     def replace_blobs(self, replacements: Mapping[Digest, Descriptor]) -> None:
@@ -55,6 +61,76 @@ class ImageStore(ImageRows):
         super().replace_blobs(replacements)
         if replacements:
             self.uses.release(replacements)
+
+    # --- verified layers --------------------------------------------------------------------
+
+    def find_layer_blob(self, diff_id: Digest, lease: Lease) -> Descriptor | None:
+        """Lease and return a stored, verified blob that any image has for the layer."""
+        candidates = {
+            (layer.blob.digest, layer.blob.size): layer.blob
+            for image in self.list()
+            if diff_id in image.spec.rootfs.diff_ids
+            for layer in list_layers(image)
+            if layer.diff_id == diff_id
+        }
+        for blob in candidates.values():
+            # Lease before checking, so that gc can't remove the blob after the check.
+            lease.add_content(blob.digest)
+            if self._content.has(blob.digest) and self.verifier.is_blob_of(diff_id, blob):
+                return blob
+        return None
+
+    def list_wrong_layers(self, image: Image) -> Sequence[LocalLayer]:
+        """Return the layers with a wrong blob. Earlier releases stored some blobs unverified."""
+        return [
+            layer
+            for layer in list_layers(image)
+            if not self.verifier.is_blob_of(layer.diff_id, layer.blob)
+        ]
+
+    def ensure_verified(self, image: Image, lease: Lease) -> Image:
+        """Return the image with verified blobs, after replacing its wrong blobs in all images.
+
+        Raises WrongLayerBlob if no image has the correct blob.
+        """
+        wrong_layers = self.list_wrong_layers(image)
+        for layer in wrong_layers:
+            blob = self.find_layer_blob(layer.diff_id, lease)
+            if blob is None:
+                raise WrongLayerBlob(diff_id=layer.diff_id, blob=layer.blob.digest)
+            self._repair_layer(layer, blob)
+        return self.get(image.id) if wrong_layers else image
+
+    def _repair_layer(self, wrong: LocalLayer, blob: Descriptor) -> None:
+        # Not `replace_blobs`: the wrong blob can be the correct blob of another layer.
+        rows = []
+        for image in self.list():
+            layers = list_layers(image)
+            if wrong in layers:
+                blobs = [blob if layer == wrong else layer.blob for layer in layers]
+                rows.append((msgspec.json.encode(blobs), image.id))
+        with self._database.transaction() as cursor:
+            cursor.executemany("UPDATE images SET layers = ? WHERE id = ?", rows)
+        self.uses.release([wrong.blob.digest])
+
+    def has_forged_manifest(self, named_image: NamedImage) -> bool:
+        """Return whether a manifest of the image's local platforms lists a wrong stored blob."""
+        root_digest = named_image.root_digest
+        if root_digest is None:
+            return False
+        members = self.root_manifests.list_members(root_digest)
+        images = {member.manifest: self.get(member.image) for member in members}
+        for digest, image in (images or {root_digest: named_image.image}).items():
+            manifest = self.root_manifests.find_document(digest)
+            if not isinstance(manifest, Manifest):
+                continue
+            diff_ids = image.spec.rootfs.diff_ids
+            if len(diff_ids) != len(manifest.layers):
+                return True
+            for diff_id, blob in zip(diff_ids, manifest.layers, strict=True):
+                if self._content.has(blob.digest) and not self.verifier.is_blob_of(diff_id, blob):
+                    return True
+        return False
 
     # --- names ------------------------------------------------------------------------------
 

@@ -75,12 +75,13 @@ class IndexWriter(StoreUser, kw_only=True):
 
         Compressed blobs replace the plain ones in all images.
         """
-        layers = self.images.get(image.id).layers
+        layers = self.images.ensure_verified(self.images.get(image.id), lease).layers
         packed: dict[Digest, Descriptor] = {}
-        for layer in layers:
+        for diff_id, layer in zip(image.spec.rootfs.diff_ids, layers, strict=False):
             lease.add_content(layer.digest)
             if layer.digest not in packed:
                 packed[layer.digest] = ensure_format(self.content, layer, lease, layer_format)
+                self.images.verifier.record(diff_id, packed[layer.digest].digest)
         config_type = mediatypes.OCI_CONFIG if layer_format.is_oci else mediatypes.DOCKER_CONFIG
         manifest_type = (
             mediatypes.OCI_MANIFEST if layer_format.is_oci else mediatypes.DOCKER_MANIFEST

@@ -73,12 +73,13 @@ def open_stores(
     blobs.clean_ingest()
     blobs.clean_partial()
     layers.recover()
+    images = ImageStore(database, blobs)
     return Storage(
         database=database,
         content=blobs,
         snapshots=layers,
-        images=ImageStore(database, blobs),
+        images=images,
         leases=Leases(),
-        unpacker=Unpacker(blobs, layers),
+        unpacker=Unpacker(blobs, layers, images.verifier),
         workers=workers,
     )

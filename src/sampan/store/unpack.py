@@ -15,6 +15,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest, compute_chain_ids
 from sampan.store.content import ContentStore
 from sampan.store.ingest import IngestedLayer
+from sampan.store.layer_verifier import LayerVerifier
 from sampan.store.leases import Lease
 from sampan.store.snapshots import Snapshotter, StagedLayer, Usage
 from sampan.store.trees.apply import extract
@@ -33,7 +34,10 @@ class LayersMismatch(InvalidArgument):
 class Unpacker:
     """Thread-safe. Concurrent callers that unpack the same chain are serialized."""
 
-    def __init__(self, content: ContentStore, snapshotter: Snapshotter) -> None:
+    def __init__(
+        self, content: ContentStore, snapshotter: Snapshotter, verifier: LayerVerifier
+    ) -> None:
+        self._verifier = verifier
         self._content = content
         self._snapshotter = snapshotter
         self._locks: WeakValueDictionary[ChainId, threading.Lock] = WeakValueDictionary()
@@ -53,7 +57,7 @@ class Unpacker:
         from `staged`; the caller drops the others.
 
         Adds the chain to `lease`. Raises LayersMismatch if the two lists differ in length,
-        BlobNotFound, and DataLoss for a wrong diff ID.
+        BlobNotFound, and DataLoss for a wrong diff ID, even if that layer is already unpacked.
         """
         if len(diff_ids) != len(layers):
             raise LayersMismatch(diff_ids=len(diff_ids), layers=len(layers))
@@ -63,12 +67,17 @@ class Unpacker:
         # Lease before checking which layers exist, so that gc can't remove one afterwards.
         for chain_id in chain:
             lease.add_snapshot(chain_id)
+        for diff_id in diff_ids:
+            if staged and diff_id in staged:
+                self._verifier.record(diff_id, staged[diff_id].digest)
         first = self._find_first_missing(chain)
         if first < len(chain):
             with self._locks_lock:
                 lock = self._locks.setdefault(chain[first], threading.Lock())
             with lock:
                 self._unpack_missing(diff_ids, layers, {} if staged is None else staged)
+        for diff_id, layer in zip(diff_ids, layers, strict=True):
+            self._verifier.check(diff_id, layer)
         return self._snapshotter.get_chain_usage(chain[-1])
 
     def _find_first_missing(self, chain: Sequence[ChainId]) -> int:
@@ -130,6 +139,7 @@ class Unpacker:
             with self._content.open(layer.digest) as blob:
                 extracted = extract(blob, stage.path)
             _check_diff_id(extracted.diff_id, diff_id)
+            self._verifier.record(diff_id, layer.digest)
         except BaseException:
             self._snapshotter.drop_stage(stage)
             raise

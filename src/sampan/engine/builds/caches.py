@@ -206,6 +206,7 @@ class BuildCaches(StoreUser, kw_only=True):
         with self.leases.hold() as lease:
             for layer in layers:
                 lease.add_content(layer.blob.digest)
+                await self.workers.run(self.images.verifier.check, layer.diff_id, layer.blob)
             if (compression := target.compression_options) is not None:
                 layers = await self.workers.run(self._recompress, layers, compression, lease)
             if target.kind == REGISTRY:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import ChainId, compute_chain_ids
+from sampan.oci.digest import ChainId, Digest, compute_chain_ids
 from sampan.oci.image_config import ImageSpec
 from sampan.store.leases import Lease
 from sampan.store.snapshots import SnapshotNotFound, Snapshotter
@@ -38,34 +38,16 @@ class LocalLayerFinder(StoreUser, kw_only=True):
         all layers to `lease`.
         """
         descriptors: list[Descriptor | None] = []
-        for chain, layer in zip(list_chain_ids(spec), layers, strict=True):
+        chains = list_chain_ids(spec)
+        for chain, diff_id, layer in zip(chains, spec.rootfs.diff_ids, layers, strict=True):
             lease.add_snapshot(chain)
             lease.add_content(layer.digest)
             is_unpacked = all(descriptors) and self.snapshots.exists(chain)
-            descriptors.append(
-                self._find_blob(chain, layer, len(descriptors), lease) if is_unpacked else None
-            )
+            descriptors.append(self._find_blob(diff_id, layer, lease) if is_unpacked else None)
         return descriptors
 
-    def _find_blob(
-        self, chain: ChainId, layer: Descriptor, depth: int, lease: Lease
-    ) -> Descriptor | None:
-        """Return the layer's blob if stored, else another image's of the same chain, or None.
-
-        The other image's blob is added to `lease`.
-        """
-        if self.content.has(layer.digest):
+    def _find_blob(self, diff_id: Digest, layer: Descriptor, lease: Lease) -> Descriptor | None:
+        """Return the listed blob if it is stored and correct, else another image's, or None."""
+        if self.content.has(layer.digest) and self.images.verifier.is_blob_of(diff_id, layer):
             return layer
-        other = self._find_in_other_images(chain, depth)
-        if other is None:
-            return None
-        lease.add_content(other.digest)
-        return other if self.content.has(other.digest) else None
-
-    def _find_in_other_images(self, chain: ChainId, depth: int) -> Descriptor | None:
-        """Return the blob at `depth` of any stored image that has this chain id there."""
-        for image in self.images.list():
-            chains = list_chain_ids(image.spec)
-            if depth < len(chains) and chains[depth] == chain:
-                return image.layers[depth]
-        return None
+        return self.images.find_layer_blob(diff_id, lease)

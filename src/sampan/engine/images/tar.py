@@ -171,8 +171,8 @@ class Saver(StoreUser, kw_only=True):
     ) -> AsyncGenerator[bytes, None]:
         """Yield one archive of the named images, or only of their `platforms`.
 
-        Raises NoSuchImage, PlatformMismatch before the first byte. Publishes a "save" event for
-        each image after the last byte.
+        Raises NoSuchImage, PlatformMismatch and WrongLayerBlob before the first byte. Publishes a
+        "save" event for each image after the last byte.
         """
         requested = await self.workers.run(self._resolve, names, platforms)
         plain, published = await self.workers.run(self._split_by_format, requested)
@@ -194,7 +194,9 @@ class Saver(StoreUser, kw_only=True):
         for named_image, references in requested:
             copy = find_published_copy(self.images, self.content, named_image, references)
             if copy is None:
-                plain.append((named_image.image, references))
+                with self.leases.hold() as lease:
+                    image = self.images.ensure_verified(named_image.image, lease)
+                plain.append((image, references))
             else:
                 published.append(copy)
         return plain, published

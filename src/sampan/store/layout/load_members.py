@@ -18,6 +18,7 @@ from contextlib import suppress
 from msgspec import Struct, field
 
 from sampan.lib.tar.reader import BLOCK, CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
+from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import SHA256_PREFIX, Digest, InvalidDigest, parse_digest, sha256_of
 from sampan.oci.platform import Platform
 from sampan.store.content import BlobDigestMismatch, ContentStore
@@ -49,22 +50,24 @@ class KnownLayers:
         self._images = images
         self._content = content
         self._lease = lease
-        self._blobs: dict[Digest, Digest] | None = None
+        self._blobs: dict[Digest, Descriptor] | None = None
 
     def find(self, diff_id: Digest) -> Digest | None:
-        """Lease and return the stored blob of a layer, compressed or not; None if missing."""
+        """Lease and return a verified blob of a layer, compressed or not; None if missing."""
         if self._blobs is None:
             self._blobs = {
-                diff_id: layer.digest
+                diff_id: layer
                 for image in self._images.list()
                 for diff_id, layer in zip(image.spec.rootfs.diff_ids, image.layers, strict=False)
             }
-        digest = self._blobs.get(diff_id)
-        if digest is None:
+        blob = self._blobs.get(diff_id)
+        if blob is None:
             return None
         # Lease before checking, so that gc can't remove the blob after the check.
-        self._lease.add_content(digest)
-        return digest if self._content.has(digest) else None
+        self._lease.add_content(blob.digest)
+        if self._content.has(blob.digest) and self._images.verifier.is_blob_of(diff_id, blob):
+            return blob.digest
+        return None
 
 
 class ArchiveMembers(Struct):

@@ -15,7 +15,7 @@ from sampan.errors import SampanError
 from sampan.oci import image_config, mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
-from sampan.oci.manifest import Index, Manifest, parse_manifest
+from sampan.oci.manifest import Index, Manifest, check_index_depth, parse_manifest
 from sampan.oci.platform import Platform, find_best_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.layout import documents as oci_layout
@@ -93,9 +93,9 @@ def _collect_published(root: Descriptor, members: ArchiveMembers) -> PublishedIm
     """
     images: dict[Digest, SavedImage] = {}
     documents: dict[Digest, bytes] = {}
-    pending = deque([root])
+    pending = deque([(root, 1)])
     while pending:
-        entry = pending.popleft()
+        entry, depth = pending.popleft()
         data = members.documents.get(blob_path(entry.digest))
         if data is None or entry.digest in documents:
             continue
@@ -104,9 +104,10 @@ def _collect_published(root: Descriptor, members: ArchiveMembers) -> PublishedIm
             continue
         document = parse_manifest(data, entry.mediaType, skip_unsupported=True)
         if isinstance(document, Index):
-            pending += document.manifests
+            check_index_depth(depth)
+            pending += [(manifest, depth + 1) for manifest in document.manifests]
             continue
-        pending += [document.config, *document.layers]
+        pending += [(blob, depth + 1) for blob in (document.config, *document.layers)]
         if _is_loadable_image(document, members) and not (
             entry is root and _is_generated_by_save(document, members)
         ):

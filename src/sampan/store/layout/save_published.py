@@ -37,7 +37,7 @@ def find_published_copy(
 ) -> PublishedCopy | None:
     """Return the blobs of a published image; None if its manifest or a layer is missing.
 
-    Also returns None if the manifest's config is not this image's.
+    Also returns None if the manifest's config is not this image's, or if it lists a wrong blob.
     """
     roots = images.root_manifests
     root = (
@@ -50,7 +50,7 @@ def find_published_copy(
     )
     if root is None or not isinstance(manifest, Manifest):
         return None
-    if manifest.config.digest != named_image.image.id:
+    if manifest.config.digest != named_image.image.id or images.has_forged_manifest(named_image):
         return None
     blobs = [digest for digest in roots.walk([root.digest]) if content.has(digest)]
     if not {layer.digest for layer in manifest.layers} <= set(blobs):

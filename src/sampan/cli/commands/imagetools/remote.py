@@ -18,7 +18,7 @@ from sampan.lib.jsontext import NotJson, decode
 from sampan.lib.web.proxies import read_proxies
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, parse_digest
-from sampan.oci.manifest import Index, parse_manifest
+from sampan.oci.manifest import Index, check_index_depth, parse_manifest
 from sampan.oci.mediatypes import MANIFESTS
 from sampan.oci.platform import normalize_platform
 from sampan.oci.reference import Reference
@@ -120,7 +120,7 @@ async def open_registries(
 
 
 async def _copy_manifest(
-    source_repo: Repository, pusher: BlobPusher, digest: Digest, mount_from: str
+    source_repo: Repository, pusher: BlobPusher, digest: Digest, mount_from: str, depth: int = 1
 ) -> None:
     """Copy a manifest and its content unless it exists; try to mount blobs from `mount_from`."""
     if await pusher.has_manifest(digest):
@@ -128,8 +128,9 @@ async def _copy_manifest(
     blob = await fetch_manifest(source_repo, digest)
     parsed = parse_manifest(blob.data, blob.descriptor.mediaType)
     if isinstance(parsed, Index):
+        check_index_depth(depth)
         for entry in parsed.manifests:
-            await _copy_manifest(source_repo, pusher, entry.digest, mount_from)
+            await _copy_manifest(source_repo, pusher, entry.digest, mount_from, depth + 1)
     else:
         await _copy_blobs(source_repo, pusher, (*parsed.layers, parsed.config), mount_from)
     await pusher.put_manifest(digest, blob.data, blob.descriptor.mediaType)

@@ -273,17 +273,25 @@ class Puller(StoreUser, kw_only=True):
     ) -> Image:
         """Return the image, fetching it if missing or joining a concurrent pull's fetch.
 
-        `stack` holds the download's lease.
+        A stored image with a wrong blob is fetched again, which also repairs the images built on
+        it. `stack` holds the download's lease.
         """
         try:
-            return await self.workers.run(self.images.get, resolved.manifest.config.digest)
+            stored = await self.workers.run(self.images.get, resolved.manifest.config.digest)
         except NoSuchImage:
-            pass
+            stored = None
+        if stored is not None and (
+            stored.layers == resolved.manifest.layers
+            or not await self.workers.run(self.images.list_wrong_layers, stored)
+        ):
+            return stored
 
         async def work(publish: ProgressReporter, resources: AsyncExitStack) -> Image:
-            return await self._fetch_image(
-                resolved, publish, resources.enter_context(self.leases.hold())
-            )
+            lease = resources.enter_context(self.leases.hold())
+            image = await self._fetch_image(resolved, publish, lease)
+            if stored is not None:
+                await self.workers.run(self.images.ensure_verified, stored, lease)
+            return image
 
         key = f"{resolved.repository.endpoint.base} {resolved.manifest_blob.descriptor.digest}"
         transfer = await stack.enter_async_context(self._pulls.join(key, work, report))

@@ -180,8 +180,8 @@ class Pusher(StoreUser, kw_only=True):
     ) -> None:
         """Push the image as it was published, or with a new manifest if it never was.
 
-        Records and reports the pushed digest. A new manifest is recorded even without
-        `record_digest`.
+        A forged manifest is replaced too. Records and reports the pushed digest. A new manifest is
+        recorded even without `record_digest`.
         """
         reference = new_pusher.reference
         roots = self.images.root_manifests
@@ -189,7 +189,7 @@ class Pusher(StoreUser, kw_only=True):
         if named_image.root_digest is not None:
             new_pusher.lease.add_content(named_image.root_digest)
             root = await self.workers.run(roots.find_descriptor, named_image.root_digest)
-        if root is None:
+        if root is None or await self.workers.run(self.images.has_forged_manifest, named_image):
             root = await new_pusher.run(named_image.image)
         else:
             repositories = await self.workers.run(roots.list_repo_digests, root.digest)

@@ -11,7 +11,7 @@ from functools import partial
 
 from sampan.engine.images.progress import ProgressReporter, ProgressThrottle, make_status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
-from sampan.engine.images.remote.pushed_blobs import PushedBlobs
+from sampan.engine.images.remote.pushed_blobs import KnownBlob, PushedBlobs
 from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
 from sampan.lib.ids import shorten_id
 from sampan.oci.descriptor import Descriptor
@@ -35,7 +35,7 @@ class LayerPusher(StoreUser, kw_only=True):
     report: ProgressReporter
 
     async def push_layers(self, layers: Sequence[LocalLayer]) -> dict[str, Descriptor]:
-        """Push each distinct layer once, concurrently; return the blobs by diff id.
+        """Push each distinct, verified layer once, concurrently; return the blobs by diff id.
 
         Each layer's outcome is reported in its progress row.
         """
@@ -87,7 +87,7 @@ class LayerPusher(StoreUser, kw_only=True):
         if layer.blob.urls:
             return layer.blob, "Skipped foreign layer"
         compressed = await self.workers.run(describe_compressed, self.content, layer.blob)
-        known_blobs = await self.workers.run(self.pushed.list_known, layer.diff_id)
+        known_blobs = await self.workers.run(self._list_pushed_blobs, layer.diff_id)
         for blob in [*([compressed] if compressed else []), *(entry.blob for entry in known_blobs)]:
             if await self.pusher.has_blob(blob.digest):
                 return blob, "Layer already exists"
@@ -96,9 +96,16 @@ class LayerPusher(StoreUser, kw_only=True):
                 if await self.pusher.mount(entry.blob.digest, source):
                     return entry.blob, f"Mounted from {source}"
         if compressed is None:
-            return await self._compress_and_send(layer.blob, row), "Pushed"
+            sent = await self._compress_and_send(layer.blob, row)
+            await self.workers.run(self.images.verifier.record, layer.diff_id, sent.digest)
+            return sent, "Pushed"
         await self.upload(compressed, row)
         return compressed, "Pushed"
+
+    def _list_pushed_blobs(self, diff_id: Digest) -> list[KnownBlob]:
+        """Return the verified blobs of earlier pushes; a copied manifest can list any blob."""
+        entries = self.pushed.list_known(diff_id)
+        return [entry for entry in entries if self.images.verifier.is_blob_of(diff_id, entry.blob)]
 
     async def _compress_and_send(self, uncompressed: Descriptor, row: str) -> Descriptor:
         """Send a layer while it is compressed; return the new blob.

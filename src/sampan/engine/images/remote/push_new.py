@@ -33,6 +33,7 @@ class NewPusher(LayerPusher):
 
         The tag defaults to `latest`. Also records the pushed blobs for later pushes.
         """
+        image = await self.workers.run(self.images.ensure_verified, image, self.lease)
         for digest in (image.id, *(layer.digest for layer in image.layers)):
             self.lease.add_content(digest)
         local = [

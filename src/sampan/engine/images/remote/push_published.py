@@ -18,7 +18,7 @@ from sampan.errors import NotFound, SampanError
 from sampan.lib.ids import shorten_id
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
-from sampan.oci.manifest import Index, Manifest, parse_manifest
+from sampan.oci.manifest import Index, Manifest, check_index_depth, parse_manifest
 from sampan.oci.reference import Reference
 from sampan.registry.client import PULL_ACTIONS, Registries, Repository
 from sampan.registry.fetcher import stream_blob
@@ -96,7 +96,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
         """Push `root` and all it references. Raises BlobUnavailable if a part can't be found."""
         await self._send(root, self.reference.tag or root.digest)
 
-    async def _send(self, entry: Descriptor, target: str) -> None:
+    async def _send(self, entry: Descriptor, target: str, depth: int = 1) -> None:
         """Push a manifest or index, after all it refers to, as the tag or digest `target`.
 
         Manifests of an index that the repository already has are skipped.
@@ -104,9 +104,10 @@ class PublishedPusher(LayerPusher, kw_only=True):
         data = await self._read_document(entry)
         document = parse_manifest(data, entry.mediaType, skip_unsupported=True)
         if isinstance(document, Index):
+            check_index_depth(depth)
             for manifest in document.manifests:
                 if not await self.pusher.has_manifest(manifest.digest):
-                    await self._send(manifest, manifest.digest)
+                    await self._send(manifest, manifest.digest, depth + 1)
         else:
             await self._send_blobs(document)
         await self.pusher.put_manifest(target, data, entry.mediaType)

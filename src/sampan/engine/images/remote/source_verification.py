@@ -6,8 +6,6 @@ builds therefore download the whole image once, and use local layers only if the
 same bytes. Later pulls of the same name@digest skip the download.
 """
 
-import hashlib
-
 from sampan.engine.images.progress import ProgressReporter, StorageError, make_status
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
@@ -15,14 +13,14 @@ from sampan.lib.ids import shorten_id
 from sampan.lib.tar.reader import CHUNK
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import SHA256_PREFIX, Digest
+from sampan.oci.digest import Digest
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.resolver import ResolvedManifest, fetch_small_blob
 from sampan.store.content import BlobWriter
+from sampan.store.layer_verifier import compute_diff_id
 from sampan.store.leases import Lease
 from sampan.store.snapshots import check_depth
 from sampan.store.storage import StoreUser
-from sampan.store.trees.decompress import open_decompressed
 
 
 class DiffIdsMismatch(DataLoss):
@@ -98,10 +96,7 @@ class _TeeReader:
 def _copy_and_hash(source: BlockingSource, out: BlobWriter) -> Digest:
     """Copy a blob to `out`, and return the digest of its decompressed bytes."""
     tee = _TeeReader(source, out)
-    hasher = hashlib.sha256()
-    _, plain = open_decompressed(tee)
-    while chunk := plain.read(CHUNK):
-        hasher.update(chunk)
+    diff_id = compute_diff_id(tee)
     while tee.read(CHUNK):  # copy any bytes after the compressed data
         pass
-    return Digest(SHA256_PREFIX + hasher.hexdigest())
+    return diff_id
