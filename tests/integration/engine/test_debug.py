@@ -5,6 +5,7 @@ import pty
 import socket
 import subprocess
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -157,3 +158,60 @@ def test_a_dynamically_linked_busybox_is_refused(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(Unsupported, match="is not statically linked"):
         load_toolbox()
+
+
+def list_children_of_pid_1(engine):
+    """Return all processes that PID 1 has ever adopted: `sleep` does not reap them."""
+    pid = engine.read_state("app")["Pid"]
+    return Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+
+
+def test_no_exit_or_disconnect_leaves_a_child_to_pid_1(engine):
+    engine.sampan("run", "-d", "--name=app", "distroless")
+    with keep_debugging(engine.host):
+        pass
+    eventually(lambda: list_names(engine) == ["/app"])
+    assert list_children_of_pid_1(engine) == []
+    script = "(false &); sleep 777 & (setsid sh -c 'sleep 777 & wait' &); exit 3"
+    assert debug(engine, script).returncode == 3
+    assert list_children_of_pid_1(engine) == []
+    assert "sleep 777" not in engine.sampan("top", "app").stdout
+
+
+def test_a_closed_terminal_leaves_no_child_to_pid_1(engine):
+    engine.sampan("run", "-d", "--name=app", "distroless")
+    keyboard, terminal = pty.openpty()
+    words = SAMPAN, "-H", engine.host, "debug", "app"
+    with subprocess.Popen(words, stdin=terminal, stdout=terminal) as client:
+        os.close(terminal)
+        for expected, keys in [
+            (b"/app $", b"sh -c 'echo $((6*7))!; sleep 777' | cat\n"),
+            (b"42!", b"\x1a"),  # Ctrl-Z
+            (b"Stopped", b"sh -c 'echo $((6*8))!; sleep 777'\n"),
+            (b"48!", b""),
+        ]:
+            screen = b""
+            while expected not in screen:
+                screen += os.read(keyboard, 1000)
+            os.write(keyboard, keys)
+        client.kill()
+    os.close(keyboard)
+    eventually(lambda: list_names(engine) == ["/app"])
+    assert list_children_of_pid_1(engine) == []
+
+
+def test_a_container_in_a_crash_loop_is_copied(engine):
+    engine.sampan("run", "-d", "--name=app", "--restart=always", BUSYBOX, "sleep", "1")
+    state = engine.wait_for("app", lambda state: state["RestartCount"] and state["Pid"])
+    words = SAMPAN, "-H", engine.host, "debug", "app"
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
+        engine.wait_for("app", lambda later: later["RestartCount"] > state["RestartCount"])
+        assert client.communicate(b"echo alive")[0] == b"alive\n"
+
+
+def test_a_compose_service_means_its_running_replica(engine):
+    labels = [f"--label=com.docker.compose.{label}" for label in ("project=shop", "service=web")]
+    engine.sampan("create", "--name=web-1", *labels, "distroless")
+    engine.sampan("run", "-d", "--name=web-2", "--hostname=second", *labels, "distroless")
+    assert engine.sampan("debug", "shop/web", "hostname").stdout == "second\n"
+    assert "No such container: shop/db" in engine.sampan("debug", "shop/db", check=False).stderr

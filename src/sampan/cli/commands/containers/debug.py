@@ -52,5 +52,6 @@ DEBUG = Command(
     flags=(Flag("-u, --user string", "Username or UID (format: <name|uid>[:<group|gid>])"),),
     interspersed=False,
     description="Open a shell with BusyBox tools in a container, even if its image has no shell.\n"
-    "For a stopped container, the shell runs in a temporary copy with read-only volumes.",
+    "For a stopped container, the shell runs in a temporary copy with read-only volumes.\n"
+    "CONTAINER can also be a Compose service, as PROJECT/SERVICE.",
 )

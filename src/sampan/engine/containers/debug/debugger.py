@@ -14,9 +14,10 @@ The temporary container has no image, labels, network or log. It is removed when
 disconnects, or by the next daemon, and never goes to the trash.
 """
 
-import os
+import asyncio
 import re
 import signal
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -27,17 +28,21 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.create.resolve import NO_IMAGE
+from sampan.engine.containers.debug import supervision
 from sampan.engine.containers.debug.toolbox import load_toolbox
 from sampan.engine.containers.io.exec_process import lookup_user
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.io.session import ProcessSession
+from sampan.engine.containers.kinds import make_service_key
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
-from sampan.errors import NotFound, SystemFailed
+from sampan.errors import NotFound, SampanError, SystemFailed
 from sampan.lib.ids import ContainerId, ExecId, random_id, shorten_id
+from sampan.lib.units import NANOS
+from sampan.runtime.restart import BACKOFF_RESET_S
 from sampan.store.snapshots import Snapshotter
 from sampan.store.trees.tree_copy import TreeCopy
 from sampan.wire.containers import CreateRequest, HostSettings, LogSettings
@@ -45,7 +50,9 @@ from sampan.wire.execs import ExecCreate, ExecStart
 
 _NAME_PREFIX = "sampan-debug-"
 _FOREVER_S = 2**31 - 1
-_LAUNCHER_SCRIPT = 'export PATH="${PATH:+$PATH:}$1"; shift; exec "$@"'
+_EXIT_REPORT_TIMEOUT_S = 2.0
+_KILL_INTERVAL_S = 0.5
+_KILL_ATTEMPTS = 16
 
 
 class DebugProcess(Struct, frozen=True):
@@ -68,10 +75,10 @@ class Debugger(ContainerOperation, kw_only=True):
         Raises NoSuchContainer, Conflict if the target is paused, and Unsupported without BusyBox.
         The tools' container is a sidecar if the target runs, and otherwise a copy of the target.
         """
-        target = await self.live.starts.get_after_start(self.registry, name_or_id)
+        target = await self.live.starts.get_after_start(self.registry, self._resolve(name_or_id))
         cleanup = AsyncExitStack()
         try:
-            yield await self._start(target, request, cleanup)
+            yield await self._start_in_target_or_copy(target, request, cleanup)
         finally:
             await self.background.run_to_completion(
                 cleanup.aclose(), what=f"end of debug {target.id}"
@@ -91,8 +98,47 @@ class Debugger(ContainerOperation, kw_only=True):
             if is_temporary and container.name.startswith(_NAME_PREFIX):
                 self.background.spawn(self._remove(container.id), what=f"remove {container.name}")
 
-    async def _start(
+    def _resolve(self, name: str) -> str:
+        """Return the ID of the first replica of `project/service`, preferably a running one.
+
+        Any other name is returned unchanged.
+        """
+        replicas = [
+            container
+            for container in self.registry.list()
+            if "/" in name and make_service_key(container.control_labels, container.name) == name
+        ]
+        replicas.sort(key=lambda replica: (not replica.state.pid, replica.name))
+        return replicas[0].id if replicas else name
+
+    async def _start_in_target_or_copy(
         self, target: Container, request: ExecCreate, cleanup: AsyncExitStack
+    ) -> DebugProcess:
+        """Start the command in the target, or in a copy if the target is stopped or crashing."""
+        # Only time shows whether a container that has just crashed will crash again.
+        uptime_s = max(time.time_ns() - target.state.started_ns, 0) / NANOS
+        wait_s = BACKOFF_RESET_S - uptime_s if target.restart_count else 0
+        if not await self._wait_for_exit(target, wait_s):
+            try:
+                return await self._start(target, request, cleanup, is_running=True)
+            except SampanError:
+                if not await self._wait_for_exit(target, _EXIT_REPORT_TIMEOUT_S):
+                    raise
+        return await self._start(target, request, cleanup, is_running=False)
+
+    async def _wait_for_exit(self, target: Container, timeout_s: float) -> bool:
+        """Return whether the target's run has ended, or ends within the timeout."""
+        task = self.live.tasks.get(target.id)
+        if task is None or not target.state.pid or task.pid != target.state.pid:
+            return True
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await task.wait()
+            return True
+        return False
+
+    async def _start(
+        self, target: Container, request: ExecCreate, cleanup: AsyncExitStack, *, is_running: bool
     ) -> DebugProcess:
         """Start the temporary container and the exec; push their removal on `cleanup`.
 
@@ -103,7 +149,6 @@ class Debugger(ContainerOperation, kw_only=True):
         toolbox = await self.workers.run(load_toolbox)
         name = _NAME_PREFIX + shorten_id(random_id())
         tools_dir = f"/.{name}"
-        is_running = bool(target.state.pid)
         plan = self._plan_sidecar if is_running else self._plan_copy
         user = request.User or target.config.User
         planned = await plan(target, _make_request(target, user, tools_dir), name)
@@ -127,15 +172,18 @@ class Debugger(ContainerOperation, kw_only=True):
             tools_dir = (
                 f"/proc/{_read_namespace_pid(self.registry.get(temporary_id))}/root{tools_dir}"
             )
-        shell = f"{tools_dir}/sh"
-        command = [shell, "-c", _LAUNCHER_SCRIPT, "debug", tools_dir, *(request.Cmd or [shell])]
+        is_supervised = is_running and toolbox.reaper is not None
+        command = supervision.wrap_command(request.Cmd, tools_dir, is_supervised=is_supervised)
         container_id = target.id if is_running else temporary_id
         exec_id = await self.execs.create(container_id, replace(request, Cmd=command))
-        cleanup.push_async_callback(self._kill, exec_id)
+        cleanup.push_async_callback(self._kill, exec_id, is_supervised=is_supervised)
         session = await self.execs.start(exec_id, ExecStart())
         assert session is not None  # it isn't detached
         cleanup.push_async_callback(session.aclose)
-        return DebugProcess(exec_id, session, list(planned.warnings))
+        notices = list(planned.warnings)
+        if is_running and not is_supervised:
+            notices.append(supervision.NO_REAPER_NOTICE)
+        return DebugProcess(exec_id, session, notices)
 
     async def _plan_sidecar(
         self, target: Container, request: CreateRequest, name: str
@@ -179,12 +227,20 @@ class Debugger(ContainerOperation, kw_only=True):
         container = replace(planned.container, chain_id=target.chain_id)
         return PlannedContainer(container, mounts, [notice, *omissions])
 
-    async def _kill(self, exec_id: ExecId) -> None:
+    async def _kill(self, exec_id: ExecId, *, is_supervised: bool) -> None:
         """Kill a command that is still running, together with its descendants."""
         with suppress(NotFound):
             process = await self.execs.inspect(exec_id)
-            if process.Running and process.Pid:
-                await self.workers.run(_kill_tree, process.Pid)
+            if not (process.Running and process.Pid):
+                return
+            # Repeated, because the supervisor may not have started the command yet.
+            for _ in range(_KILL_ATTEMPTS if is_supervised else 0):
+                await self.workers.run(supervision.kill_supervised_command, process.Pid)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_KILL_INTERVAL_S):
+                        await self.execs.wait(exec_id)
+                    return
+            await self.workers.run(supervision.kill_tree, process.Pid)
 
     async def _remove(self, identifier: ContainerId) -> None:
         """Force-remove a temporary container, unless it is gone or already being removed."""
@@ -239,21 +295,6 @@ def _plan_read_only_mounts(target: Container) -> tuple[list[MountPlan], list[str
         )
         plans.append(MountPlan(read_only))
     return plans, omissions
-
-
-def _kill_tree(root_pid: int) -> None:
-    """Send SIGKILL to a process and its descendants, skipping those that have exited.
-
-    Walks /proc, because only an exec with a terminal leads a process group.
-    """
-    pending = [root_pid]
-    while pending:
-        pid = pending.pop()
-        with suppress(FileNotFoundError, ProcessLookupError):  # a thread has just exited
-            for children in Path(f"/proc/{pid}/task").glob("*/children"):
-                pending += map(int, children.read_text().split())
-        with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
 
 
 def _read_namespace_pid(container: Container) -> str:

@@ -1,4 +1,4 @@
-"""Find the host's static BusyBox, and install it into a directory. All functions block."""
+"""Find the host's static BusyBox and tini, and install them in a directory. All functions block."""
 
 import shutil
 import subprocess
@@ -7,21 +7,25 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.errors import Unsupported
-from sampan.lib.dependencies import BUSYBOX
+from sampan.lib.dependencies import BUSYBOX, INIT
 from sampan.lib.files.linkage import is_static
 
+REAPER_NAME = "tini"
 _LIST_TIMEOUT_S = 30
 
 
 class Toolbox(Struct, frozen=True):
     program: Path
     applets: frozenset[str]
+    reaper: Path | None
 
     def install(self, directory: Path) -> None:
         """Create the directory, with BusyBox and a symlink for each applet, for use by any user."""
         directory.mkdir()
         directory.chmod(0o755)
         shutil.copyfile(self.program, directory / "busybox").chmod(0o755)
+        if self.reaper is not None:
+            shutil.copyfile(self.reaper, directory / REAPER_NAME).chmod(0o755)
         for applet in self.applets:
             (directory / applet).symlink_to("busybox")
 
@@ -37,4 +41,6 @@ def load_toolbox() -> Toolbox:
     listing = subprocess.check_output(
         [program, "--list"], env={}, text=True, timeout=_LIST_TIMEOUT_S
     )
-    return Toolbox(Path(program), frozenset(listing.split()) - {"busybox"})
+    init = INIT.find()
+    reaper = Path(init) if init and is_static(Path(init)) else None
+    return Toolbox(Path(program), frozenset(listing.split()) - {"busybox"}, reaper)
