@@ -12,7 +12,11 @@ class EngineError(SampanError):
     """
 
     def __init__(self, status: int, detail: str) -> None:
-        super().__init__(f"Error response from daemon: {detail}")
+        message = f"Error response from daemon: {detail}"
+        # Older engines have no typed error for modules that an upgrade has replaced.
+        if status == 500 and detail.startswith(("ImportError: ", "ModuleNotFoundError: ")):
+            message += " (if Sampan was upgraded after the engine started, restart the engine)"
+        super().__init__(message)
         self.status = status
         self.detail = detail
 

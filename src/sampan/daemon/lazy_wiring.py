@@ -17,6 +17,7 @@ from sampan.daemon.images import ImageWiring, make_registry_settings
 from sampan.daemon.internet.domains import DomainWiring
 from sampan.daemon.internet.firewall import register_firewall_adviser
 from sampan.daemon.jobs import JobAccess, start_jobs
+from sampan.daemon.pinned_modules import UPGRADE_NOTICE
 from sampan.daemon.subsystems import Subsystems
 from sampan.daemon.swarm_backend import LazySwarm
 from sampan.daemon.updates.auto_updates import UpdateWiring
@@ -41,6 +42,7 @@ from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.trash.name_conflicts import NameConflictResolver
 from sampan.engine.trash.undo import TrashService
 from sampan.engine.volume_copies import VolumeCopier
+from sampan.lib.build_info import read_install_stamp
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
 from sampan.recorder.settings import parse_recorder_settings
@@ -65,6 +67,7 @@ from sampan.server.routers.unsupported import make_unsupported_routes
 from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
 from sampan.server.routes import EngineRoute, json_route, refresh_before, with_body
 from sampan.volumes.location_snapshots import BINDS_DIRECTORY
+from sampan.wire.recorder.records import Advice
 
 
 class LazyComponents(Struct, frozen=True):
@@ -112,6 +115,7 @@ async def make_lazy_components(
     pauses = BackupPauses(**core.shared, volumes=subsystems.volumes)
     await pauses.unpause_legacy_journal(results.directory / "paused.json")
     register_firewall_adviser(core)
+    _register_upgrade_adviser(core)
     recorder = _start_recorder(core, subsystems, containers, coverage)
     _watch_swarm(core, swarm, recorder.recorder)
     networks = _make_networks(core, subsystems, swarm)
@@ -348,6 +352,16 @@ def _make_disk_usage(
         bind_snapshots_dir=core.instance.volumes / BINDS_DIRECTORY,
         sweeper=images.sweeper,
     )
+
+
+def _register_upgrade_adviser(core: Core) -> None:
+    """Make `sampan status` ask for a restart once the program's files have been replaced."""
+    install_stamp = read_install_stamp()
+
+    async def advise() -> list[Advice]:
+        return [] if read_install_stamp() == install_stamp else [Advice(UPGRADE_NOTICE)]
+
+    core.events.advice_sources.append(advise)
 
 
 def _start_debugger(core: Core, containers: ContainerWiring) -> list[EngineRoute]:

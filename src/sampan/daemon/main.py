@@ -34,6 +34,7 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.configuration.loader import load_config
 from sampan.daemon.instance import Instance, derive_instance
 from sampan.daemon.listeners import PLAIN_PORT, TLS_PORT, Listeners, open_listeners
+from sampan.daemon.pinned_modules import PinnedModules
 from sampan.errors import Internal, SampanError, Unsupported
 from sampan.lib import log as logs
 from sampan.lib.concurrency.tasks import background_tasks, handle_signal
@@ -225,6 +226,7 @@ async def _serve(
     """
     # Startup objects are long-lived; scanning them takes seconds with a thousand containers.
     gc.disable()
+    modules = PinnedModules()
     from sampan.daemon.wiring import Daemon  # imported once the locks are held
 
     stop = asyncio.Event()
@@ -236,6 +238,7 @@ async def _serve(
         handle_signal(signal.SIGHUP, partial(_reload, daemon, args, api.tls))
         await api.listen(daemon.server)
         await daemon.finish_startup()
+        await asyncio.to_thread(modules.pin)
         gc.collect()
         gc.freeze()
         gc.enable()

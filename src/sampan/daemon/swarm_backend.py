@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sampan.daemon.network_scope import is_swarm_scoped
-from sampan.errors import SampanError, Unavailable
+from sampan.daemon.pinned_modules import DaemonUpgraded
+from sampan.errors import SampanError
 from sampan.lib import build_info
 from sampan.lib.concurrency.workers import Workers
 from sampan.linux.privileges import PrivilegedFeature, read_privileges
@@ -27,11 +28,6 @@ if TYPE_CHECKING:
     from sampan.daemon.swarm_wiring import SwarmWiring
     from sampan.recorder.swarm.watch import ClusterReader
     from sampan.swarm.control.control import ManagerApi
-
-
-class DaemonUpgraded(Unavailable):
-    def __init__(self) -> None:
-        super().__init__("sampan was upgraded since this daemon started: restart the daemon first")
 
 
 class LazySwarm:
@@ -68,6 +64,7 @@ class LazySwarm:
         """Load and start the swarm's modules, once. Raises DaemonUpgraded."""
         async with self._lock:
             if self._wiring is None:
+                # The swarm also imports third-party libraries, which are not pinned.
                 if build_info.read_install_stamp() != self._install_stamp:
                     raise DaemonUpgraded
                 wiring = await self._workers.run(self._factory)

@@ -64,7 +64,7 @@ async def test_a_swarm_member_loads_the_swarm_backend_at_startup(seat, made, tmp
 
 async def test_new_modules_aren_t_loaded_into_an_old_daemon(seat, made, monkeypatch):
     monkeypatch.setattr(swarm_backend.build_info, "read_install_stamp", lambda: (1, 2))
-    with pytest.raises(DaemonUpgraded, match="restart the daemon"):
+    with pytest.raises(DaemonUpgraded, match="restart the engine"):
         await seat.ensure_loaded()
     assert made == []
 
