@@ -120,9 +120,11 @@ def _list_job_volumes(core: Core) -> set[str]:
 
 
 async def _close_network(network: NodeNetworking, layout: CgroupLayout, core: Core) -> None:
-    """Close networking; remove bridges, rules and the cgroup unless containers still run."""
+    """Close networking; remove bridges, rules and the cgroup unless they are still in use."""
     has_running = any(container.state.running for container in core.containers.list_all())
-    await network.close(remove=not has_running)
+    # The routing mesh forwards to other nodes' tasks without any local container.
+    is_forwarding = core.config.live_restore and network.has_mesh_ports
+    await network.close(remove=not (has_running or is_forwarding))
     if not has_running:
         await core.workers.run(_remove_cgroup, layout, core.instance.cgroup_parent)
 

@@ -12,6 +12,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from sampan.daemon.network_scope import is_swarm_scoped
+from sampan.engine.networks import parse_until_ns
 from sampan.errors import NotFound, SampanError
 from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.control.control import ManagerApi
@@ -132,20 +133,19 @@ class AllNetworks:
         return None
 
     async def prune(self, filters: Filters) -> NetworksPruned:
-        """Prune local networks and, on a manager, unused swarm networks other than ingress.
-
-        With an `until` filter, swarm networks are skipped.
-        """
+        """Prune local networks and, on a manager, unused swarm networks other than ingress."""
         pruned = await self._local.prune(filters)
         control = self._find_control()
-        if control is None or "until" in filters:
+        if control is None:
             return pruned
+        before_ns = parse_until_ns(filters)
         removed = list(pruned.NetworksDeleted or ())
         for network in control.networks.all():
             is_match = filters.match_labels(network.labels) and filters.match_negated_labels(
                 network.labels
             )
-            if is_match and not network.ingress:
+            is_old = before_ns is None or network.created_ns < before_ns
+            if is_match and is_old and not network.ingress:
                 with suppress(SampanError):  # it is in use
                     await control.networks.remove(network)
                     removed.append(network.name)

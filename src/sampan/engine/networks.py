@@ -172,11 +172,7 @@ class LocalNetworks(BaseComponent, kw_only=True):
         containers need. Raises InvalidFilter.
         """
         filters.check_keys(PRUNE_FILTERS)
-        until = filters.get("until")
-        try:
-            before_ns = min(map(gotime.parse_since_until_ns, until)) if until else None
-        except ValueError as error:
-            raise InvalidFilter("until", until[0]) from error
+        before_ns = parse_until_ns(filters)
         networks = await self.service.list()
         job_networks = await self.list_job_networks() if self.list_job_networks else set()
         # These containers may be restarting, and so have no endpoint.
@@ -345,3 +341,12 @@ def _matches(network: LocalNetwork, filters: Filters) -> bool:
         and filters.match_exact("scope", network.scope)
         and filters.match_labels(network.labels)
     )
+
+
+def parse_until_ns(filters: Filters) -> int | None:
+    """Return the earliest time of the `until` filters, if any. Raises InvalidFilter."""
+    until = filters.get("until")
+    try:
+        return min(map(gotime.parse_since_until_ns, until), default=None)
+    except ValueError as error:
+        raise InvalidFilter("until", until[0]) from error

@@ -269,3 +269,11 @@ class ServiceSpec(Wire, frozen=True, kw_only=True):
     RollbackConfig: UpdatePolicy | None = None
     Networks: list[NetworkAttachmentConfig] | None = None
     EndpointSpec: EndpointChoice | None = None
+
+
+class StackCheck(Wire, frozen=True):
+    """The changes that a `stack deploy` is about to make, for POST /sampan/services/check."""
+
+    Services: list[ServiceSpec] | None = None  # in the order of their deployment
+    Updated: list[str] | None = None  # the names of those that the stack already has
+    Removed: list[str] | None = None  # the names of the services that are pruned first

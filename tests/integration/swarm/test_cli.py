@@ -154,3 +154,63 @@ def test_changes_to_the_swarm_are_events(swarm):
     options = ("--since", "0", "--until", "0s", "-f", "scope=swarm", "-f", "network=announced")
     until(lambda: "network create" in swarm.docker("events", *options).stdout)
     swarm.sampan("network", "rm", "announced")
+
+
+def test_a_constraint_that_is_already_met_converges(swarm, service):
+    service("pinned", *MONITORS, *SLEEP)
+    done = swarm.sampan("service", "update", "--constraint-add", "node.role==manager", "pinned")
+    assert "converged" in done.stdout
+    assert len(swarm.sampan("service", "ps", "-q", "pinned").stdout.split()) == 1
+
+
+@pytest.mark.parametrize(
+    ("flags", "runs"),
+    [
+        ("--mode=replicated-job --restart-condition=none --replicas=2 --max-concurrent=1", 2),
+        ("--mode=global-job --restart-max-attempts=1 --restart-delay=300ms", 2),
+    ],
+)
+def test_a_failed_job_ends_the_wait_after_its_last_attempt(swarm, service, flags, runs):
+    words = "service", "create", "--name=job", "--no-resolve-image", *flags.split()
+    done = swarm.sampan(*words, BUSYBOX, "false", check=False)
+    assert done.returncode == 1
+    assert "job job failed: task: non-zero exit (1)" in done.stderr
+    assert swarm.sampan("service", "ps", "job").stdout.count("Failed") == runs
+
+
+def deploy(swarm, path, services, *flags):
+    defaults = {"image": BUSYBOX, "deploy": {"replicas": 0}}
+    services = {name: defaults | service for name, service in services.items()}
+    path.write_text(json.dumps({"services": services, "secrets": {"absent": {"external": True}}}))
+    words = "stack", "deploy", "--resolve-image=never", "-c", path, *flags, "shop"
+    return swarm.sampan(*words, check=False)
+
+
+def test_a_stack_with_a_predictable_error_changes_nothing(swarm, tmp_path):
+    path = tmp_path / "stack.yml"
+    old = {"ports": ["127.0.0.1:48091:80"], "labels": {"org.sampan.backup.dump": "postgres"}}
+    done = deploy(swarm, path, {"z": old})
+    assert done.returncode == 0, done.stderr
+    assert "port 48091 is published on all addresses of every node" in done.stderr
+    assert "no effect" not in done.stderr
+    mistakes = {
+        "org.sampan.domain has no effect": {"labels": {"org.sampan.domain": "a.example"}},
+        "a range of published ports": {"ports": ["48093-48094:80"]},
+        "absent not found": {"secrets": ["absent"]},
+        "already in use by service 'shop_a'": {"ports": ["48092:80"]},
+        "mode change is not allowed": {"deploy": {"mode": "global"}},
+    }
+    for message, mistake in mistakes.items():
+        done = deploy(swarm, path, {"a": {"ports": ["48092:80"]}, "z": mistake})
+        assert (done.returncode, done.stdout) == (1, "")
+        assert message in done.stderr
+    assert deploy(swarm, path, {"renamed": old}, "--dry-run").returncode == 1
+    assert deploy(swarm, path, {"renamed": old}, "--prune").returncode == 0
+    swarm.sampan("stack", "rm", "--detach=false", "shop")
+
+
+def test_an_overlay_network_is_pruned_by_age(swarm):
+    swarm.sampan("network", "create", "-d", "overlay", "--label=aged", "aged")
+    words = "network", "prune", "-f", "--filter=label=aged"
+    assert "aged" not in swarm.sampan(*words, "--filter=until=1h").stdout
+    assert "aged" in swarm.sampan(*words, "--filter=until=1ns").stdout

@@ -93,7 +93,13 @@ def _check_external(client: Client, name: str) -> None:
 
 
 def pair_files(client: Client, project: Project, kind: str) -> Iterator[tuple[Json, Json | None]]:
-    """Yield each secret's or config's desired spec, with the existing object or None.
+    """Yield each secret's or config's desired spec, with the existing object or None."""
+    for spec in list_file_specs(project, kind):
+        yield spec, client.find(f"/{kind}s/{quote(spec['Name'])}")
+
+
+def list_file_specs(project: Project, kind: str) -> Iterator[Json]:
+    """Yield the spec of each secret or config.
 
     Skips external objects. Raises InvalidArgument if a file cannot be read.
     """
@@ -109,7 +115,7 @@ def pair_files(client: Client, project: Project, kind: str) -> Iterator[tuple[Js
         }
         if file_object.template_driver:
             body["Templating"] = {"Name": file_object.template_driver}
-        yield body, client.find(f"/{kind}s/{quote(name)}")
+        yield body
 
 
 def _read_content(project: Project, file_object: FileObject, name: str) -> bytes:

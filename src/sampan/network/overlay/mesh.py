@@ -66,6 +66,10 @@ class Mesh:
         self.relay_version = 0  # incremented whenever the relays' listening sockets change
         self._generation = 0
 
+    @property
+    def has_ports(self) -> bool:
+        return bool(self._ports)
+
     def apply(
         self, state: OverlayState | None, ports: tuple[MeshPort, ...], *, force: bool = False
     ) -> list[str]:

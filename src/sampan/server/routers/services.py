@@ -11,7 +11,7 @@ from sampan.server.hijack import choose_content_type
 from sampan.server.routers.container_io import parse_tail, read_timestamp_ns
 from sampan.server.routers.swarm import Swarm, read_version
 from sampan.server.routes import EngineRoute, json_route, with_body
-from sampan.wire.services import ServiceSpec
+from sampan.wire.services import ServiceSpec, StackCheck
 
 if TYPE_CHECKING:
     from sampan.swarm.control.logs import LogRequest
@@ -46,6 +46,9 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
         """Return `{"HasNewImage": ...}` for the service."""
         return {"HasNewImage": await swarm.control.services.has_new_image(call.subject)}
 
+    async def check_stack(_call: EngineCall, stack: StackCheck) -> None:
+        swarm.control.services.check_stack(stack)
+
     async def rebalance(call: EngineCall) -> object:
         return await swarm.control.services.rebalance(call.subject)
 
@@ -67,6 +70,7 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
         ),
         json_route("POST /services/{id}/update", with_body(ServiceSpec, update)),
         json_route("POST /services/{id}/rebalance", rebalance),
+        json_route("POST /sampan/services/check", with_body(StackCheck, check_stack), 204),
         json_route("GET /sampan/services/{id}/image", check_image),
         EngineRoute("GET", "/services/{id}/logs", send_logs),
         json_route("GET /tasks", lambda call: swarm.control.tasks.list(call.filters())),

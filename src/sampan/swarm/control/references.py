@@ -44,8 +44,14 @@ def check_references(tables: Tables, spec: ServiceSpec, *, service_id: str = "")
     """
     if spec.TaskTemplate.ContainerSpec is not None:
         _check_files(tables, spec.TaskTemplate.ContainerSpec)
+    others = (service for service in tables.all(Service) if service.id != service_id)
+    check_published_ports(tables, spec, others)
+
+
+def check_published_ports(tables: Tables, spec: ServiceSpec, others: Iterable[Service]) -> None:
+    """Raise as `check_references` does for ports, if only the services `others` existed."""
     if ports := list_ports(spec):
-        _check_ports(tables, ports, service_id)
+        _check_ports(ports, others)
     if has_ingress_ports(spec) and not any(network.ingress for network in tables.all(Network)):
         raise FailedPrecondition("service needs ingress network, but no ingress network is present")
 
@@ -92,7 +98,7 @@ def _check_exist(tables: Tables, kind: type[Object], references: list[tuple[str,
         raise RpcInvalidArgument(f"{kind.KIND}{plural} not found: {', '.join(names)}")
 
 
-def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -> None:
+def _check_ports(ports: Iterable[PortConfig], others: Iterable[Service]) -> None:
     """Raise RpcInvalidArgument for a port that another service requests or has allocated.
 
     Two services may ask for the same host-mode port: they then need different nodes.
@@ -102,9 +108,7 @@ def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -
         for port in ports
         if port.PublishedPort
     }
-    for service in tables.all(Service):
-        if service.id == service_id:
-            continue
+    for service in others:
         # Allocated ports remain in use until an update completes.
         for port in (
             *list_ports(service.spec),

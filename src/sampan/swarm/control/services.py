@@ -11,12 +11,16 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from sampan.errors import Internal
+from sampan.errors import Internal, InvalidArgument, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.structs import BaseComponent
 from sampan.swarm.control import image_ids, views
 from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object, write
-from sampan.swarm.control.references import check_references, resolve_networks
+from sampan.swarm.control.references import (
+    check_published_ports,
+    check_references,
+    resolve_networks,
+)
 from sampan.swarm.control.rpc_errors import (
     FailedPrecondition,
     NotImplementedInSwarm,
@@ -45,7 +49,7 @@ from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Store, Update
 from sampan.swarm.store.tables import get_slot_key
 from sampan.wire.filters import Filters
-from sampan.wire.services import ServiceSpec
+from sampan.wire.services import ServiceSpec, StackCheck
 from sampan.wire.swarm_views import (
     Rebalanced,
     ServiceCreated,
@@ -94,9 +98,7 @@ class SwarmServices(BaseComponent):
         image = await self.find_image(image_ids.get_container(spec).Image)
         tables = self.store.tables
         spec = resolve_networks(tables, normalize_spec(spec, name=self.random_name()))
-        check_spec(spec)
-        check_labels(spec)
-        check_socket_bypasses(spec)
+        _check_request(spec, None)
         spec = image_ids.set_initial_image_id(keep_scaled_replicas(spec, None), image)
         if tables.find_named(Service, spec.Name) is not None:
             raise RpcAlreadyExists(
@@ -138,9 +140,7 @@ class SwarmServices(BaseComponent):
             raise Internal("unsupported registryAuthFrom value")
         if rollback not in {"", "none", PREVIOUS}:
             raise Internal(f"unrecognized rollback option {rollback}")
-        check_spec(requested)
-        check_labels(requested)
-        check_socket_bypasses(requested, service.spec)
+        _check_request(requested, service)
         refresh = refresh_image
         if refresh is None:
             has_credentials = bool(registry_auth or registry_auth_from)
@@ -170,6 +170,32 @@ class SwarmServices(BaseComponent):
                         service.spec, changed.spec, image
                     )
                 return ServiceUpdated(Warnings=warnings or None)
+
+    def check_stack(self, stack: StackCheck) -> None:
+        """Raise InvalidArgument if `create` or `update` would refuse one of a stack's services.
+
+        Changes nothing. Networks, secrets and configs are not checked: they may not exist yet.
+        """
+        tables = self.store.tables
+        services = {service.spec.Name: service for service in tables.all(Service)}
+        for name in stack.Removed or ():
+            services.pop(name, None)
+        for requested in stack.Services or ():
+            name = requested.Name
+            existing = services.pop(name, None)
+            if existing is not None and name not in (stack.Updated or ()):
+                raise InvalidArgument(f"service {name} already exists outside this stack")
+            try:
+                spec = normalize_spec(requested, name=name)
+                _check_request(spec, existing)
+                check_published_ports(tables, spec, services.values())
+                if existing is not None:
+                    _check_same_mode(spec, existing)
+            except SampanError as error:
+                raise InvalidArgument(
+                    f"service {name}: {error.message}", hint=error.hint
+                ) from error
+            services[name] = Service(id=existing.id if existing else "new", spec=spec)
 
     async def has_new_image(self, reference: str) -> bool:
         """Return whether deploying the service's stored spec again would change its image id."""
@@ -221,8 +247,7 @@ class SwarmServices(BaseComponent):
         check_references(tables, spec, service_id=service.id)
         if spec.Name != service.spec.Name:
             raise NotImplementedInSwarm("renaming services is not supported")
-        if get_mode(spec) != get_mode(service.spec):
-            raise NotImplementedInSwarm("service mode change is not allowed")
+        _check_same_mode(spec, service)
         spec = keep_scaled_replicas(spec, service.spec)
         job = service.job
         if job is not None:
@@ -246,6 +271,18 @@ class SwarmServices(BaseComponent):
                 message="manually requested rollback",
             ),
         )
+
+
+def _check_request(spec: ServiceSpec, existing: Service | None) -> None:
+    """Check everything in a spec that does not depend on other objects."""
+    check_spec(spec)
+    check_labels(spec)
+    check_socket_bypasses(spec, existing.spec if existing else None)
+
+
+def _check_same_mode(spec: ServiceSpec, existing: Service) -> None:
+    if get_mode(spec) != get_mode(existing.spec):
+        raise NotImplementedInSwarm("service mode change is not allowed")
 
 
 def _list_autoscale_warnings(requested: ServiceSpec, stored: ServiceSpec) -> list[str]:

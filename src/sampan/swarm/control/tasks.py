@@ -10,6 +10,7 @@ from sampan.swarm.control import views
 from sampan.swarm.control.lookup import get_object, matches_prefix
 from sampan.swarm.control.nodes import check_filter_values
 from sampan.swarm.model import Node, Service, Task
+from sampan.swarm.orchestrator.tasks import is_dirty
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables
@@ -85,10 +86,17 @@ def _get_runtime(task: Task) -> str:
 
 
 def is_up_to_date(tables: Tables, task: Task) -> bool:
-    """Return whether the task's service exists and has the task's spec, or job iteration."""
+    """Return whether the task's service exists and has the task's spec, or job iteration.
+
+    A task that the orchestrator retains after a change of constraints counts too.
+    """
     service = tables.find(Service, task.service_id)
     if service is None:
         return False
     if service.job is not None:
         return task.job_iteration == service.job.iteration
-    return task.spec_version == service.spec_version or task.spec == service.spec.TaskTemplate
+    return (
+        task.spec_version == service.spec_version
+        or task.spec == service.spec.TaskTemplate
+        or not is_dirty(service, task, tables)
+    )

@@ -48,6 +48,18 @@ def test_every_node_balances_in_strict_round_robin(swarm, web):
         assert b" 200 " in swarm.nodes[2].fetch(8080, node.address, RESPONSE_TIMEOUT_S)
 
 
+def test_an_idle_node_forwards_while_its_daemon_is_stopped(swarm, web):
+    idle = swarm.nodes[2]
+    until(lambda: not idle.docker("ps", "-q").stdout)
+    idle.stop()
+    try:
+        assert b" 200 " in web.fetch(8080, idle.address, RESPONSE_TIMEOUT_S)
+    finally:
+        idle.start()
+    until(lambda: web.docker("node", "ls").stdout.count("Ready") == 3)
+    swarm.until_right_mesh(web, swarm.nodes)
+
+
 def test_inspect_shows_nodes_and_services_of_a_network(swarm, web):
     (app,) = json.loads(web.docker("network", "inspect", "--verbose", "app").stdout)
     there = {node.address for node in swarm.nodes[:2]}

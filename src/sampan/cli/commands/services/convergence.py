@@ -117,7 +117,7 @@ def _show_job(
     """Show the progress of a job; return whether it has reached its desired completions.
 
     A global job needs one completion per node that has a task, and is not complete without any.
-    Only tasks on `nodes` count as active.
+    Only tasks on `nodes` count as active. Raises Exit if the job has failed.
     """
     job = service["Spec"]["Mode"].get("ReplicatedJob")
     completed = sum(_get_state(task) == "complete" for task in tasks)
@@ -135,7 +135,27 @@ def _show_job(
     display.show_row("active tasks", f"{running} out of {len(active)} tasks", tty_only=True)
     if 0 < desired <= completed:
         display.show_row("job complete", "all tasks are complete")
-    return 0 < desired <= completed
+        return True
+    _check_job_failure(service, tasks, desired)
+    return False
+
+
+def _check_job_failure(service: Document, tasks: list[Document], desired: int) -> None:
+    """Raise Exit if all `desired` slots of an incomplete job have run, and none will run again.
+
+    The swarm shuts a failed task down and creates its successor in one transaction.
+    """
+    retained = [task for task in tasks if task.get("DesiredState") != "remove"]
+    slots = {task.get("Slot") or task.get("NodeID") for task in retained}
+    incomplete = [task for task in retained if _get_state(task) != "complete"]
+    if len(slots) < desired or not incomplete or any(map(_is_desired, incomplete)):
+        return
+    last = max(incomplete, key=lambda task: str(task["CreatedAt"]))
+    reason = last["Status"].get("Err") or "its task was shut down"
+    name = service["Spec"]["Name"]
+    raise Exit(
+        1, f"job {name} failed: {reason}\nFor its output, run: {PROGRAM} service logs {name}"
+    )
 
 
 def _get_state(task: Document) -> str:
@@ -152,8 +172,8 @@ def wait_until_converged(
 ) -> None:
     """Show progress until the service has converged. Ctrl-C stops waiting and returns normally.
 
-    Raises Exit if the update or rollback is paused, or if `is_update` is set and the update was
-    rolled back.
+    Raises Exit if the update or rollback is paused, if a job has failed, or if `is_update` is set
+    and the update was rolled back.
     """
     display = ServiceProgressDisplay(None if quiet else sys.stdout)
     poller = _ConvergencePoller(context, service_id, display)

@@ -19,6 +19,7 @@ from sampan.cli.context import Context
 from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 from sampan.client.exchange import quote
 from sampan.compose.model.model import Project
+from sampan.compose.stack.checks import check_stack, list_port_warnings
 from sampan.compose.stack.objects import (
     list_missing_networks,
     list_orphaned_services,
@@ -58,14 +59,17 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
             'this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" '
             "to connect this node to swarm and try again",
         )
+    prune = flags.get_bool("prune")
+    check_stack(context.client, project, prune=prune)
+    for warning in list_port_warnings(project):
+        context.err(f"{warning}\n")
     if flags.get_bool("dry-run"):
         pin = partial(pin_image, context)
-        prune = flags.get_bool("prune")
         lines = list(plan_stack(context.client, project, policy, pin, prune=prune))
         for action, kind, subject, reason in lines:
             context.println(f"{action:<8} {kind:<9} {subject}: {reason}")
         return CHANGES_STATUS if any(line[0] != KEEP for line in lines) else 0
-    if flags.get_bool("prune"):
+    if prune:
         _prune_services(context, project)
     _create_networks(context, project)
     for kind in ("secret", "config"):
