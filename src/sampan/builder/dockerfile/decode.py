@@ -211,7 +211,7 @@ def _decode_copy(node: ParsedLine) -> kinds.Instruction:
     return kinds.CopyInstruction(
         text=redact_credentials(node.text),  # progress, cache and messages show it
         where=node.where,
-        sources=node.words[:-1],
+        sources=_list_copy_sources(node),
         destination=node.words[-1],
         chown=flags.text("chown"),
         chmod=flags.text("chmod"),
@@ -370,3 +370,15 @@ _DECODERS: Mapping[str, Callable[[ParsedLine], kinds.Instruction]] = {
     "VOLUME": _decode_volume,
     "WORKDIR": _decode_workdir,
 }
+
+
+def _list_copy_sources(node: ParsedLine) -> tuple[str, ...]:
+    """Return the sources of a COPY or ADD, with `<< NAME` as one source."""
+    openings = {heredoc.word for heredoc in node.heredocs}
+    sources: list[str] = []
+    for word in node.words[:-1]:
+        if sources and f"{sources[-1]} {word}" in openings:
+            sources[-1] += f" {word}"
+        else:
+            sources.append(word)
+    return tuple(sources)

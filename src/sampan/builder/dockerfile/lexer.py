@@ -14,14 +14,16 @@ dropped and blank lines are skipped with a warning).
 
 import re
 from collections.abc import Iterator
-from itertools import islice
+from functools import cached_property
+from itertools import islice, pairwise
 
 from msgspec import Struct
 
 from sampan.builder.dockerfile.source import DockerfileSyntax, SourceRange
 
 _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*")
-_HEREDOC = re.compile(r"(\d*)<<(-?)([^<\s].*)")
+_HEREDOC = re.compile(r"(\d*)<<(-?)\s*([^<\s].*)")
+_HEREDOC_OPERATOR = re.compile(r"\d*<<-?")
 _TAKES_HEREDOC = re.compile(r"\s*(?:ONBUILD\s+)?(?:RUN|COPY|ADD)\s", re.IGNORECASE)
 MAX_INSTRUCTIONS = 2000  # each stores an image with its full history, so cost is quadratic
 _MAX_LINE_BYTES = 65535  # as in the reference parser
@@ -29,7 +31,10 @@ _DIRECTIVES = frozenset({"escape", "syntax", "check"})
 
 
 class Heredoc(Struct, frozen=True):
-    """`<<NAME`: `expand` is false when NAME was quoted; `word` is the opening word as written."""
+    """`<<NAME`: `expand` is false when NAME was quoted; `word` is the opening word.
+
+    If blanks follow the operator, `word` has a single space in their place.
+    """
 
     name: str
     word: str
@@ -185,16 +190,27 @@ class _LineReader:
         if "<<" not in text or not _TAKES_HEREDOC.match(text):
             return ()
         heredocs = []
-        for word in split_words(text, self._escape):
+        for first, second in pairwise([*split_words(text, self._escape), ""]):
+            is_spaced = _HEREDOC_OPERATOR.fullmatch(first) is not None
+            word = f"{first} {second}" if is_spaced else first
             match = _HEREDOC.fullmatch(word)
             if match is None:
                 continue
             name, _ = take_word(match[3], "\\")
-            if name:
+            # Without a terminator, `<< 2` is a shift, as in `$(( 1 << 2 ))`.
+            if name and (not is_spaced or self._has_terminator(name)):
                 body = self._read_heredoc_body(name, strip_tabs=bool(match[2]), start=start)
                 is_quoted = any(quote in match[3] for quote in "\"'")  # a backslash isn't a quote
                 heredocs.append(Heredoc(name, word, body, expand=not is_quoted))
         return tuple(heredocs)
+
+    def _has_terminator(self, name: str) -> bool:
+        """Return whether an unread line consists of `name`, apart from leading tabs."""
+        return self._last_indexes.get(name, -1) >= self._next_index
+
+    @cached_property
+    def _last_indexes(self) -> dict[str, int]:
+        return {line.lstrip("\t"): index for index, line in enumerate(self._physical)}
 
     def _read_heredoc_body(self, name: str, *, strip_tabs: bool, start: int) -> str:
         """Consume lines through the terminator `name` and return those before it.

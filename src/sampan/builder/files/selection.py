@@ -150,10 +150,7 @@ def select(
     """
     path = "/".join(split_clean(source))  # `..` stops at the root, as in BuildKit
     if not _WILDCARD.search(path):
-        selection = _select_path(tree, path)
-        if selection is None:
-            raise SourceMissing(keyword, path, from_context=from_context)
-        return [selection]
+        return [select_literal(tree, path, keyword=keyword, from_context=from_context)]
     try:
         parts = path.split("/")
         for part in parts:
@@ -162,6 +159,16 @@ def select(
         raise InvalidArgument(f"{keyword} failed: syntax error in pattern") from error
     matches = (_select_path(tree, match) for match in _match_parts(tree, "", parts))
     return [match for match in matches if match is not None]
+
+
+def select_literal(
+    tree: FileTree, path: str, *, keyword: str, from_context: bool
+) -> SelectedSource:
+    """Return the entry at a path, which is never read as a pattern. Raises SourceMissing."""
+    selection = _select_path(tree, path)
+    if selection is None:
+        raise SourceMissing(keyword, path, from_context=from_context)
+    return selection
 
 
 def match_paths(tree: FileTree, pattern: str) -> list[str]:

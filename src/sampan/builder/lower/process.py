@@ -126,7 +126,7 @@ def _make_argv(lowering: Lowering, instruction: kinds.RunInstruction) -> list[st
         return [f"{_SCRIPT_DIR}/{script.name.replace('/', '_')}"]
     text = instruction.command.words[0]
     first = instruction.heredocs[0]
-    if len(instruction.heredocs) == 1 and text == first.word:
+    if len(instruction.heredocs) == 1 and text.split() == first.word.split():
         return [*lowering.shell, first.body]
     bodies = "".join(f"\n{heredoc.body}{heredoc.name}" for heredoc in instruction.heredocs)
     return [*lowering.shell, text + bodies]
@@ -136,7 +136,7 @@ def _find_script(instruction: kinds.RunInstruction) -> Heredoc | None:
     """Return the RUN's lone here-document if it begins with `#!`, else None."""
     if (
         len(instruction.heredocs) != 1
-        or instruction.command.words[0] != instruction.heredocs[0].word
+        or instruction.command.words[0].split() != instruction.heredocs[0].word.split()
     ):
         return None
     heredoc = instruction.heredocs[0]

@@ -23,6 +23,7 @@ from sampan.builder.files.selection import (
     SelectedSource,
     hash_selection,
     select,
+    select_literal,
     select_with_parents,
 )
 from sampan.builder.files.trees import FileTree
@@ -153,7 +154,7 @@ class CopyOp:
         for source in fetched.local:
             selected += select_source(tree, source, keyword=keyword, from_context=from_context)
         for name in fetched.files.names(""):
-            selected += select(fetched.files, name, keyword=keyword, from_context=True)
+            selected.append(select_literal(fetched.files, name, keyword=keyword, from_context=True))
         for repository in fetched.repositories:
             selected += select(repository, "", keyword=keyword, from_context=True)
         if plan.excludes:

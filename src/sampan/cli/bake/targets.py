@@ -36,16 +36,16 @@ _FLAGS = {
 }
 
 
-def _format_item(item: Any) -> str:
+def _format_item(flag: str, item: Any) -> str:
     """Return a list's item as a flag's value: text as it is, an object as CSV.
 
-    An SSH entry becomes `id=path,...`, and an object with only an id becomes that id.
+    An SSH entry becomes `id=path,...`, or just its id if it has no paths.
     """
     if isinstance(item, str):
         return item
     if "paths" in item:
         return f"{item['id']}={','.join(item['paths'])}"
-    if item.keys() == {"id"}:
+    if flag == "ssh" and item.keys() == {"id"}:
         return str(item["id"])  # an SSH agent
     text = StringIO()
     csv.writer(text, lineterminator="").writerow(f"{key}={value}" for key, value in item.items())
@@ -76,7 +76,7 @@ def list_build_args(target: Mapping[str, Any], contexts: Mapping[str, str]) -> l
         if isinstance(value, dict):
             value = [f"{name}={member}" for name, member in value.items()]
         for item in [value] if isinstance(value, str) else value:
-            args += [f"--{flag}", _format_item(item)]
+            args += [f"--{flag}", _format_item(flag, item)]
     args += [f"--{key}" for key in ("no-cache", "pull") if target.get(key)]
     args += ["--platform", ",".join(target["platforms"])] if target.get("platforms") else []
     for context, source in contexts.items():

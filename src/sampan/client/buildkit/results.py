@@ -31,6 +31,8 @@ class DirectorySink:
         self._count = 0
         self._files: dict[int, TarEntry] = {}  # files whose content was requested
         self._open_fds: dict[int, int] = {}  # being written; few at a time
+        # By the path of each unfinished file: the hard links to create once it is complete.
+        self._pending_links: dict[str, list[TarEntry]] = {}
         self._directories: list[TarEntry] = []
         self._announced: set[str] = set()
 
@@ -62,7 +64,7 @@ class DirectorySink:
         write_all(descriptor, chunk)
 
     def finish_file(self, index: int) -> None:
-        """Set the mode and time of the file with this index, and close it."""
+        """Set the mode and time of the file with this index, close it, and create its links."""
         descriptor = self._open_file(index)
         entry = self._files.pop(index)
         del self._open_fds[index]
@@ -71,6 +73,13 @@ class DirectorySink:
             os.utime(descriptor, ns=(entry.mtime_ns, entry.mtime_ns))
         finally:
             os.close(descriptor)
+        for link in self._pending_links.pop(entry.name, ()):
+            parts = split_strict(link.name)
+            directory = self._open_directory(parts[:-1])
+            try:
+                self._create_special(directory, parts[-1], link)
+            finally:
+                os.close(directory)
 
     def remove_unannounced(self) -> None:
         """Remove all files that weren't announced."""
@@ -155,8 +164,12 @@ class DirectorySink:
             os.unlink(name, dir_fd=directory)
         if entry.kind is TarKind.REGULAR:
             self._files[index] = entry
+            self._pending_links[entry.name] = []
             return index
-        self._create_special(directory, name, entry)
+        if entry.kind is TarKind.HARD_LINK and entry.link in self._pending_links:
+            self._pending_links[entry.link].append(entry)
+        else:
+            self._create_special(directory, name, entry)
         return None
 
     def _create_special(self, directory: int, name: str, entry: TarEntry) -> None:

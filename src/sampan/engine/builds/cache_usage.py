@@ -241,7 +241,7 @@ def select_records(
     for record in sorted(
         records, key=lambda record: (record.used_ns, -record.created_ns, record.id)
     ):
-        if target_bytes and total <= target_bytes:
+        if target_bytes is not None and total <= target_bytes:
             break
         if record.in_use or (record.shared and not options.everything):
             continue

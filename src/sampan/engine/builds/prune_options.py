@@ -23,14 +23,9 @@ class CachePruneOptions(Struct, frozen=True, kw_only=True):
     def has_size_limits(self) -> bool:
         return bool(self.reserved_bytes or self.max_used_bytes or self.min_free_bytes)
 
-    def compute_target_bytes(self, total_bytes: int, free_bytes: int) -> int:
-        """Return the target cache size; 0 means that all matching records are removed."""
-        if not self.has_size_limits:
-            return 0
-        target = self.max_used_bytes
-        shortfall = self.min_free_bytes - free_bytes
-        if shortfall > 0:
-            target = (
-                total_bytes - shortfall if target == 0 else min(target, total_bytes - shortfall)
-            )
-        return max(target, self.reserved_bytes)
+    def compute_target_bytes(self, total_bytes: int, free_bytes: int) -> int | None:
+        """Return the target cache size, or None if all matching records are to be removed."""
+        limits = [self.max_used_bytes] if self.max_used_bytes else []
+        if self.min_free_bytes:
+            limits.append(total_bytes + free_bytes - self.min_free_bytes)
+        return max(min(limits, default=0), self.reserved_bytes) or None

@@ -92,6 +92,8 @@ def test_sources(line, sources, destination):
         ("RUN <<E\n# kept\n\n  E\nE", [("E", "# kept\n\n  E\n", True)]),
         ("RUN echo <<<E", []),
         ("RUN echo 1 << 2", []),
+        ("RUN cat << E > /f\na\nE", [("E", "a\n", True)]),
+        ("RUN cat <<-  'E'\n\ta\n\tE", [("E", "a\n", False)]),
     ],
 )
 def test_here_documents(text, documents):
@@ -142,3 +144,8 @@ def test_errors_include_the_location(text, error, line):
 )
 def test_patterns_of_exclude(patterns, path, excluded):
     assert IgnoreRules(patterns=patterns).is_excluded(path) is excluded
+
+
+def test_a_copied_heredoc_with_a_space_is_one_source():
+    [copy] = parse_dockerfile("FROM b\nCOPY a <<  E /d/\nx\nE\n").stages[0].instructions
+    assert copy.sources == ("a", copy.heredocs[0].word)

@@ -54,8 +54,10 @@ def test_pruning_until_the_disk_has_enough_free_space():
     records = [record("a", age=3), record("b", age=2), record("c", age=1)]
     wish = CachePruneOptions(min_free_bytes=100)
     assert chosen(records, wish, free_bytes=85) == ["a", "b"]
+    assert chosen(records, wish, free_bytes=0) == ["a", "b", "c"]
+    assert chosen(records, wish, free_bytes=100) == []
     wish = CachePruneOptions(min_free_bytes=100, reserved_bytes=1)
-    assert chosen(records, wish, free_bytes=200) == ["a", "b", "c"]
+    assert chosen(records, wish, free_bytes=200) == []
 
 
 @pytest.mark.parametrize(

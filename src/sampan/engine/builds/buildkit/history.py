@@ -140,7 +140,7 @@ class BuildHistory:
     async def remove(self, reference: str) -> None:
         """Remove a build's record and log, and notify listeners. Raises BuildRecordNotFound."""
         async with self._lock:
-            record = await self._workers.run(self._read, self._get_record_dir(reference))
+            record = await self._workers.run(self._read, self._get_record_dir(reference), reference)
             await self._workers.run(
                 shutil.rmtree, self._get_record_dir(reference), ignore_errors=True
             )
@@ -150,13 +150,14 @@ class BuildHistory:
         """Pin or unpin a record; a pinned record never expires. Raises BuildRecordNotFound."""
         directory = self._get_record_dir(reference)
         async with self._lock:
-            record = replace(await self._workers.run(self._read, directory), pinned=pinned)
+            record = await self._workers.run(self._read, directory, reference)
+            record = replace(record, pinned=pinned)
             await self._workers.run(write_atomic, directory / _RECORD_FILE, encode(record))
 
     async def read_log(self, reference: str) -> list[StatusResponse]:
         """Return the log of a finished build. Raises BuildRecordNotFound."""
         directory = self._get_record_dir(reference)
-        record = await self._workers.run(self._read, directory)
+        record = await self._workers.run(self._read, directory, reference)
         if record.logs is None:
             return []
         return await self._workers.run(_read_log, directory / record.logs.digest)
@@ -221,12 +222,12 @@ class BuildHistory:
                 records.append(self._read(directory))
         return sorted(records, key=_get_start_time, reverse=True)
 
-    def _read(self, directory: Path) -> HistoryRecord:
-        """Read a record. Raises BuildRecordNotFound if it is missing or corrupt."""
+    def _read(self, directory: Path, reference: str = "") -> HistoryRecord:
+        """Read a record. Raises BuildRecordNotFound for `reference` if it is missing or corrupt."""
         try:
             return decode(HistoryRecord, (directory / _RECORD_FILE).read_bytes())
         except (OSError, BadMessage) as error:
-            raise BuildRecordNotFound(directory.name) from error
+            raise BuildRecordNotFound(reference) from error
 
 
 def _hide_secrets(record: HistoryRecord) -> None:

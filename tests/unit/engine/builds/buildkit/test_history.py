@@ -64,7 +64,7 @@ async def test_old_records_are_deleted_unless_pinned(history, monkeypatch):
         await build(history, name)
     assert [name for _, name in await listed(history)] == ["c", "b", "pinned"]
     await history.remove("c")
-    with pytest.raises(BuildRecordNotFound):
+    with pytest.raises(BuildRecordNotFound, match="record c not found"):
         await history.remove("c")
     with pytest.raises(BuildRecordNotFound):
         await history.read_log("a")
