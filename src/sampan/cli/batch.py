@@ -11,6 +11,7 @@ from sampan.cli.context import Context
 from sampan.errors import SampanError
 
 NameOperation = Callable[[str], object]
+SKIPPED = object()  # an operation's result for which nothing is printed
 
 
 def for_each(
@@ -33,7 +34,7 @@ def for_each(
         if isinstance(outcome, SampanError):
             context.err(outcome.message + "\n")
             status = 1
-        else:
+        elif outcome is not SKIPPED:
             context.println(outcome if isinstance(outcome, str) else name)
     return status
 

@@ -58,7 +58,10 @@ async def _disconnect_stalled(
     for connection in server.connections:
         if (transport := connection.transport) is None or transport.is_closing():
             continue
-        request = connection._current_request  # noqa: SLF001 - aiohttp has no public name for it
+        try:
+            request = connection._current_request  # noqa: SLF001 - aiohttp has no public name for it
+        except AttributeError:  # a client that waits for the hub would count as stalled
+            continue
         peer = transport.get_extra_info("socket")
         with suppress(OSError):  # the client has just disconnected
             if request is not None and request.content.is_eof() and not count_unsent(transport):

@@ -132,7 +132,7 @@ class JournalReader:
         await self._sync()
         remaining_args = [f"--after-cursor={cursor}"] if cursor else [*tail_args, *since]
         async for batch, _ in self._read_entries(container_id, remaining_args):
-            yield batch
+            yield [entry for entry in batch if not until_ns or entry.time_ns <= until_ns]
 
     async def _sync(self) -> None:
         """Ask journald to write all received entries to its files; give up after 10 seconds."""

@@ -11,6 +11,7 @@ asynchronously, and until then the interface still answers for the address.
 
 import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import NamedTuple
 
@@ -282,9 +283,9 @@ class NetworkAddresses:
     ) -> str:
         """Allocate the `requested` or a free address, and return it as "10.0.0.2/24".
 
-        Returns "" if the network has no matching pool. A free address always comes from the first
-        pool of that IP version. Prefers the address that the container `owner` had last. Raises
-        AddressInUse or PoolExhausted.
+        Returns "" if the network has no matching pool. A free address comes from the first pool of
+        that IP version that is not full. Prefers the address that the container `owner` had last.
+        Raises AddressInUse or PoolExhausted.
         """
         pools = [pool for pool in self._pools[network_id] if pool.subnet.version == version]
         for pool in pools:
@@ -294,7 +295,10 @@ class NetworkAddresses:
                 return f"{address}/{pool.subnet.prefixlen}"
         if requested or not pools:
             return ""
-        return f"{pools[0].allocate(owner)}/{pools[0].subnet.prefixlen}"
+        for pool in pools[:-1]:
+            with suppress(PoolExhausted):
+                return f"{pool.allocate(owner)}/{pool.subnet.prefixlen}"
+        return f"{pools[-1].allocate(owner)}/{pools[-1].subnet.prefixlen}"
 
     def count_addresses(self, network_id: str) -> dict[str, tuple[int, int]]:
         """Return the numbers of used and of free addresses, by subnet."""

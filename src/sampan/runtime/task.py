@@ -437,9 +437,9 @@ class ContainerTask:
 
         Also deletes the runtime state, reports pending execs as killed, and wakes all waiters.
         """
-        log.error(fields("monitor gone, killing its container", id=self.id, pid=self.pid))
         recorded = read_exit(self.spec)
         if recorded is None:
+            log.error(fields("monitor gone, killing its container", id=self.id, pid=self.pid))
             await self._delete_state()
             if self._pidfd is not None:
                 with contextlib.suppress(ProcessLookupError):

@@ -183,3 +183,11 @@ def test_the_ipvlan_netlink_request_has_the_kernel_format():
         1: struct.pack("=H", 2),
         2: struct.pack("=H", 1),
     }
+
+
+async def test_the_next_subnet_is_used_when_the_first_is_full(arena, parent):
+    pools = Pool("10.215.0.0/30", "10.215.0.1"), Pool("10.215.1.0/24", "10.215.1.1")
+    network = await create(arena, "macvlan", *pools, parent=parent)
+    assert (await arena.run(network)).ipv4 == "10.215.0.2"
+    second = await arena.run(network)
+    assert (second.ipv4, second.list_gateways()) == ("10.215.1.2", ["10.215.1.1"])

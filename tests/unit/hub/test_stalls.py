@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from contextlib import asynccontextmanager, suppress
+from unittest.mock import Mock
 
 import pytest
 from aiohttp import web
@@ -67,3 +68,11 @@ async def test_slow_and_waiting_clients_remain_connected(tmp_path, monkeypatch, 
             client.sendall(drop)
             assert await survives()
     assert "stalled" not in caplog.text
+
+
+async def test_no_client_is_disconnected_if_aiohttp_renames_its_private_attribute():
+    connection = Mock(spec=["transport"])
+    connection.transport.is_closing.return_value = False
+    progress = {}
+    await stalls._disconnect_stalled(Mock(connections=[connection]), progress)
+    assert progress == {}

@@ -139,3 +139,12 @@ async def test_a_real_journal_gives_back_what_the_driver_sent(journald):
     assert all(record.attrs == {"COM_X": "1"} for record in records)
     assert await read(reader, tail=1) == [b"whole\n"]
     assert await read(reader, since_ns=records[-1].time_ns) == [b"whole\n"]
+
+
+async def test_until_also_applies_after_the_container_has_exited(stub):
+    lines = entry(1) + entry(2)
+    journal = stub(f"if '--follow' not in sys.argv: sys.stdout.buffer.write({lines!r})")
+    stop = asyncio.get_running_loop().create_future()
+    stop.set_result(None)
+    batches = journal.read(ID, stop=stop, until_ns=parse_entry(entry(1))[0].time_ns)
+    assert [record.line async for batch in batches for record in batch] == [b"line 1\n"]

@@ -199,11 +199,11 @@ def parse_restart_policy(text: str) -> dict[str, object]:
         raise InvalidArgument("invalid restart policy format: no policy provided before colon")
     if ":" in count:
         raise InvalidArgument("invalid restart policy format")
-    if colon and not count.removeprefix("-").isdecimal():
+    if count and not count.removeprefix("-").isdecimal():
         raise InvalidArgument(
             "invalid restart policy format: maximum retry count must be an integer"
         )
-    return {"Name": name, "MaximumRetryCount": int(count) if colon else 0}
+    return {"Name": name, "MaximumRetryCount": int(count or 0)}
 
 
 def parse_umask(text: str) -> int:

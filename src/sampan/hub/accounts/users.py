@@ -31,10 +31,10 @@ from sampan.hub.accounts.ownership import (
     select_is_private,
 )
 from sampan.hub.accounts.permissions import TokenScope
-from sampan.hub.accounts.schema import accounts
+from sampan.hub.accounts.schema import accounts, stars
 from sampan.hub.audit.entries import audit_action
 from sampan.hub.db.rows import find_record, get_namespace_name, list_page, list_records, make_record
-from sampan.hub.db.schema import USER, namespaces
+from sampan.hub.db.schema import USER, namespaces, repositories
 
 
 class Account(Struct, frozen=True):
@@ -351,5 +351,9 @@ def remove(connection: Connection, name: str) -> None:
     check_deletable(connection, name, account.id)
     for organisation in list_sole_ownerships(connection, account.id):
         raise LastOwner(name, organisation)
+    starred = repositories.c.id.in_(select(stars.c.repository_id).filter_by(account_id=account.id))
+    connection.execute(
+        update(repositories).where(starred).values(star_count=repositories.c.star_count - 1)
+    )
     remove_namespace(connection, account.id)
     audit_action(connection, "user.delete", name)

@@ -9,7 +9,7 @@ deleted explicitly before its address is allocated again.
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from ipaddress import ip_interface, ip_network
+from ipaddress import ip_address, ip_interface, ip_network
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -189,7 +189,7 @@ class EndpointDevices:
             address, _, prefix = cidr.partition("/")
             undo.callback(self._addresses.release, network.id, address, owner=owner)
             needs_gateway = network.has_egress and not network.is_routed
-            gateway = _choose_gateway(network, version) if needs_gateway else ""
+            gateway = _choose_gateway(network, address) if needs_gateway else ""
             if version == 4:
                 endpoint = replace(endpoint, ipv4=address, prefix=int(prefix), gateway=gateway)
             else:
@@ -287,13 +287,14 @@ def _choose_mac(
     return mac
 
 
-def _choose_gateway(network: LocalNetwork, version: int) -> str:
-    """Return the gateway of the first enabled pool of this IP version, or "".
+def _choose_gateway(network: LocalNetwork, address: str) -> str:
+    """Return the gateway of the pool that contains the address, or "".
 
     In a bridge network, the pool's default-gateway auxiliary address takes precedence.
     """
     for pool in network.enabled_pools:
-        if ip_network(pool.subnet).version == version:
-            override = pool.aux.get(DEFAULT_GATEWAY_AUX[version == 6])
+        subnet = ip_network(pool.subnet)
+        if ip_address(address) in subnet:
+            override = pool.aux.get(DEFAULT_GATEWAY_AUX[subnet.version == 6])
             return (override if network.driver == BRIDGE else "") or pool.gateway
     return ""

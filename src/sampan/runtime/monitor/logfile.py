@@ -184,6 +184,7 @@ class LogFile:
 
     def _open(self) -> None:
         """Open the log for appending and terminate a torn last record, ignoring errors."""
+        self._fd = -1
         try:
             flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
             self._fd = os.open(self._path, flags, 0o640)
@@ -191,6 +192,8 @@ class LogFile:
             if self._size and os.pread(self._fd, 1, self._size - 1) != b"\n":  # power failure
                 self._size += os.write(self._fd, b"\n")
         except OSError:
+            if self._fd >= 0:
+                os.close(self._fd)
             self._fd = -1
             self._size = 0
 

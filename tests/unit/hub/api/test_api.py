@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from sampan.hub.accounts import users
 from sampan.hub.api.routes import ENDPOINTS
 from unit.hub.running import INDEX, index_of
 from unit.hub.whole import PASSWORD, Tool, basic
@@ -254,3 +255,14 @@ def test_not_found_errors_are_json(harbour):
     for method, path in (("POST", "/v2/orgs"), ("GET", "/v2/users/a/b/c"), ("PUT", "/v2/user")):
         answer = harbour.call(method, path)
         assert (answer.status, answer.json["detail"]) == (404, f"there is no {method} {path} here")
+
+
+def test_a_removed_account_takes_its_stars_along(harbour, alice):
+    alice.post("/v2/repositories/", namespace="alice", name="starred", is_private=False)
+    path = "/v2/repositories/alice/starred"
+    harbour.user("admirer")
+    for user in (alice, Tool(harbour, "admirer")):
+        assert user.post(path + "/stars/").status == 204
+    harbour.write(users.remove, "admirer")
+    assert alice.get(path).json["star_count"] == 1
+    alice.delete(path)

@@ -302,3 +302,15 @@ def test_a_poll_may_begin_while_leftovers_are_removed(tmp_path, monkeypatch):
 def test_the_scratch_directory_is_made(tmp_path):
     _clear_scratch(tmp_path / "new" / "scratch")
     assert (tmp_path / "new" / "scratch").stat().st_mode & 0o777 == 0o700
+
+
+def test_polling_builds_the_first_push_to_an_empty_repository(world, repository, poll):
+    git(repository, "update-ref", "-d", "refs/heads/main")
+    for ref in git(repository, "for-each-ref", "--format=%(refname)").split():
+        git(repository, "update-ref", "-d", ref)
+    _link(world, f"file://{repository}")
+    world.write(sources.set_rules, 1, [BuildRule("branch", "main", "latest")])
+    poll()
+    add_commit(repository)
+    poll(61)
+    assert len(states(world)) == 1

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from collections import Counter
 from itertools import pairwise
 from pathlib import Path
@@ -236,3 +237,19 @@ def test_deliveries_follow_the_corrected_clock(world):
     world.push("2")
     world.rounds()
     assert "https://later.example/" in [got[0] for got in world.got]
+
+
+def test_disabling_a_webhook_ends_its_retries_but_allows_a_replay(world):
+    hook, _ = world.hook()
+    world.push()
+    world.up = False
+    world.rounds()
+    world.write(hooks.set_enabled, hook, enabled=False)
+    world.now = max(world.now, time.time_ns()) + 3600 * NANOS
+    world.rounds()
+    (delivery,) = world.deliveries(hook)
+    assert (delivery.state, len(world.got)) == ("failed", 1)
+    world.write(deliveries.replay, delivery)
+    world.dispatcher.wake()
+    world.rounds()
+    assert len(world.got) == 2

@@ -3,6 +3,7 @@ import gzip
 import json
 import os
 import time
+from pathlib import Path
 
 import pytest
 
@@ -179,3 +180,18 @@ def test_an_existing_log_is_continued(path):
 
 def test_an_unwritable_log_is_not_fatal(tmp_path):
     write_log(tmp_path / "no/such/folder", b"x\n")
+
+
+def test_a_torn_line_on_a_full_disk_leaks_no_descriptor(path, monkeypatch):
+    descriptors = set()
+
+    def refuse(descriptor, _data):
+        descriptors.add(Path(f"/proc/self/fd/{descriptor}"))
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    path.write_bytes(b'{"log":"torn')
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "write", refuse)
+        write_log(path, b"one\n", b"two\n")
+    assert descriptors
+    assert path.resolve() not in {descriptor.resolve() for descriptor in descriptors}

@@ -1,6 +1,6 @@
 """`network ls` and `network rm`."""
 
-from sampan.cli.batch import for_each
+from sampan.cli.batch import SKIPPED, for_each
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.human import (
@@ -62,7 +62,7 @@ def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> Non
 def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """Remove networks and print each name or error; return 1 if any removal fails.
 
-    With --force, a missing network counts as removed.
+    With --force, a missing network is skipped silently.
     """
 
     def remove(name: str) -> object:
@@ -70,7 +70,7 @@ def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
             return context.client.delete(network_path(name))
         except EngineError as error:
             if flags.get_bool("force") and error.status == 404:
-                return None
+                return SKIPPED
             raise
 
     return for_each(context, names, remove)

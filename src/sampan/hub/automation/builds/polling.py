@@ -140,6 +140,8 @@ def _enqueue_changed(connection: Connection, repository_id: int, refs: dict[str,
 
     Queues nothing if no refs were known before, as on the first poll.
     """
+    # An empty repository is stored as an unborn HEAD, so that its first push is a change.
+    refs = refs or {"HEAD": ""}
     previous = sources.read_known_refs(connection, repository_id)
     if refs != previous:
         sources.set_refs(connection, repository_id, refs)

@@ -244,8 +244,9 @@ def claim(
 ) -> ClaimedDelivery | None:
     """Record the start of an attempt and schedule the next; return None if nothing is to be sent.
 
-    Nothing is sent if the delivery is missing, finished or not yet due. If no attempts remain or
-    the webhook's holder lost permission, the delivery is also marked as failed.
+    Nothing is sent if the delivery is missing, finished or not yet due. The delivery is marked as
+    failed if no attempts remain, the webhook is disabled or its holder lost permission. A test or
+    replay on a disabled webhook gets one attempt.
     """
     row = connection.execute(
         select(
@@ -253,6 +254,7 @@ def claim(
             webhooks.c.url,
             webhooks.c.secret,
             webhooks.c.creator,
+            webhooks.c.is_active,
             webhooks.c.repository_id,
         )
         .join(webhooks, webhooks.c.id == webhook_deliveries.c.webhook_id)
@@ -261,8 +263,11 @@ def claim(
     if row is None or row.next_try_ns > now_ns:
         return None
     number = row.attempts + 1
+    max_attempts = schedule.attempts
+    if not row.is_active:
+        max_attempts = 1 if row.event == TEST or row.replay_of else 0
     # Also drop retries that were queued before the holder lost access to the repository.
-    if number > schedule.attempts or not can_act(connection, row.creator, row.repository_id):
+    if number > max_attempts or not can_act(connection, row.creator, row.repository_id):
         _finish(connection, delivery_id, FAILED, now_ns)
         return None
     next_try_ns = now_ns + schedule.compute_delay_ns(number, random_fraction)
