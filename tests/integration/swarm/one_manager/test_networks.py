@@ -48,18 +48,6 @@ def test_every_node_balances_in_strict_round_robin(swarm, web):
         assert b" 200 " in swarm.nodes[2].fetch(8080, node.address, RESPONSE_TIMEOUT_S)
 
 
-def test_an_idle_node_forwards_while_its_daemon_is_stopped(swarm, web):
-    idle = swarm.nodes[2]
-    until(lambda: not idle.docker("ps", "-q").stdout)
-    idle.stop()
-    try:
-        assert b" 200 " in web.fetch(8080, idle.address, RESPONSE_TIMEOUT_S)
-    finally:
-        idle.start()
-    until(lambda: web.docker("node", "ls").stdout.count("Ready") == 3)
-    swarm.until_right_mesh(web, swarm.nodes)
-
-
 def test_inspect_shows_nodes_and_services_of_a_network(swarm, web):
     (app,) = json.loads(web.docker("network", "inspect", "--verbose", "app").stdout)
     there = {node.address for node in swarm.nodes[:2]}
@@ -126,12 +114,11 @@ def test_a_daemon_that_restarts_interrupts_nothing(swarm, web):
     assert sorted(answers(idle, 4).values()) == [2, 2]
 
 
-def test_a_daemon_that_stops_without_containers_removes_its_routing_mesh(swarm, web):
+def test_a_daemon_that_stops_without_containers_keeps_its_published_ports(swarm, web):
     idle = swarm.nodes[2]
     idle.stop()
-    assert list((idle.home / "exec" / "netns").iterdir()) == []
-    with pytest.raises(ConnectionRefusedError):
-        idle.fetch(8080)
+    assert b" 200 " in web.fetch(8080, idle.address, RESPONSE_TIMEOUT_S)
+    assert sorted(answers(idle, 4).values()) == [2, 2]
     idle.start()  # with what it was told last, whether a manager answers or not
     assert sorted(answers(idle, 4).values()) == [2, 2]
 
@@ -166,6 +153,10 @@ def test_unused_network_resources_are_removed(swarm, web):
     for node in swarm.nodes:
         until(lambda node=node: node.call(count_tunnels) == 1)  # ingress
         until(lambda node=node: is_refused(node))
+    idle = swarm.nodes[2]
+    idle.stop()  # with neither containers nor published ports
+    assert list((idle.home / "exec" / "netns").iterdir()) == []
+    idle.start()
 
 
 def test_a_standalone_container_started_before_its_manager_gets_a_unique_address(swarm):
