@@ -185,7 +185,7 @@ def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) ->
         StatusResponse,
         on_status,
     )
-    display.finish("FAILED" if record.Error else "FINISHED")
+    display.finish("FAILED" if record.error else "FINISHED")
 
 
 LS = Command(
