@@ -24,7 +24,6 @@ from sampan.engine.containers.io.attach import ContainerAttacher
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.io.logs import ContainerLogs
-from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.batch import BatchStarter
 from sampan.engine.containers.run.connect import NetworkConnector
 from sampan.engine.containers.run.deletion import ContainerDeleter
@@ -50,7 +49,6 @@ from sampan.engine.containers.spec.etc_files import EtcFiles
 from sampan.engine.containers.spec.idmapped_volumes import IdMappedVolumes
 from sampan.engine.containers.spec.seccomp_resolver import SeccompResolver
 from sampan.engine.containers.spec.task import TaskSpecBuilder
-from sampan.engine.containers.symptoms import Symptom
 from sampan.engine.containers.update_aware import UpdateAwareOperations
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
@@ -78,9 +76,7 @@ from sampan.wire.containers import Ulimit
 
 if TYPE_CHECKING:
     from sampan.engine.definitions.containers import ContainerDefinitions
-    from sampan.engine.diagnosis.diagnoser import Diagnoser
     from sampan.engine.updates.replacer import Replacer
-    from sampan.wire.recorder.records import Diagnosis
 
 
 class LifecycleOperations(Struct, frozen=True):
@@ -115,7 +111,6 @@ class ContainerWiring:
         self._features = self._make_features(pull)
         self._make_resources()
         self._make_lifecycle()
-        self._shared["live"].diagnoser = self._diagnose
         self._inspector = Inspector(
             **self._shared,
             rootfs=self.rootfs,
@@ -143,85 +138,18 @@ class ContainerWiring:
         )
 
     @cached_property
-    def _diagnoser(self) -> "Diagnoser":
-        """The failure diagnoser; its modules are loaded on first use."""
-        from sampan.engine.diagnosis.credentials import CredentialChanges
-        from sampan.engine.diagnosis.diagnoser import Diagnoser
-
-        credentials = CredentialChanges(
-            histories=self.replacer.histories,
-            trash=self._core.trash,
-            volumes=self._subsystems.volume_store,
-            workers=self._shared["workers"],
-        )
-        return Diagnoser(
-            **self._shared,
-            rootfs=self.rootfs,
-            images=self._core.storage.images,
-            volumes=self._subsystems.volume_store,
-            remapping=self._subsystems.remapping,
-            credentials=credentials,
-        )
-
-    async def _diagnose(self, container: Container, symptom: Symptom) -> "Diagnosis | None":
-        """Diagnose a container failure. Return None if the diagnoser cannot be loaded."""
-        try:
-            diagnoser = self._diagnoser
-        except (
-            ImportError,
-            OSError,
-        ):  # an upgrade has replaced the modules, or no file can be opened
-            return None
-        return await diagnoser.diagnose(container, symptom)
-
-    @cached_property
     def replacer(self) -> "Replacer":
         """The rolling update operation; its modules are loaded on first use."""
-        from sampan.engine.updates.changed_data import ChangedData
-        from sampan.engine.updates.cutover import ContainerCutover
-        from sampan.engine.updates.data import UpdateData
-        from sampan.engine.updates.history.histories import DOCUMENT_KIND, ProjectHistories
-        from sampan.engine.updates.readiness import ReadinessWatch
-        from sampan.engine.updates.replacer import Replacer
-        from sampan.engine.updates.revert import DataReverter
-        from sampan.engine.updates.running_requests import RunningRequests
-        from sampan.engine.updates.undo import UpdateUndo
+        from sampan.daemon.updates.replacer import make_histories, make_replacer
 
-        shared = self._shared
-        operations = self.lifecycle
-        data = UpdateData(**shared, store=self._subsystems.volume_store)
-        histories = ProjectHistories(
-            **shared,
-            documents=self._core.storage.open_documents(DOCUMENT_KIND),
-            data=data,
-            definitions=self.definitions,
-        )
-        watch = ReadinessWatch(
-            **shared, probes=self.health, data=data, features=self._features, logs=operations.logs
-        )
-        undoer = UpdateUndo(
-            **shared,
-            stopper=operations.stopper,
-            remover=operations.remover,
-            logs=operations.logs,
-            watch=watch,
-            data_reverter=DataReverter(**shared, data=data),
-            changed_data=ChangedData(**shared, histories=histories),
-            histories=histories,
+        histories = make_histories(self._core, self._subsystems.volume_store, self.definitions)
+        return make_replacer(
+            self._core,
+            histories,
+            creator=self.lifecycle.creator,
+            remover=self.lifecycle.remover,
+            logs=self.lifecycle.logs,
             gate=self._gate,
-        )
-        return Replacer(
-            **shared,
-            creator=operations.creator,
-            starter=operations.starter,
-            stopper=operations.stopper,
-            remover=operations.remover,
-            undoer=undoer,
-            histories=histories,
-            watch=watch,
-            cutover=ContainerCutover(**shared, networking=self._networking),
-            gate=self._gate,
-            requests=RunningRequests(**shared, gate=self._gate),
         )
 
     async def restore(self) -> None:

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from integration.harness import BUSYBOX, SAMPAN
-from integration.updates.test_releases import Shop
+from integration.updates.released_shop import Shop
 from support.screens import WIDTHS, EmulatedTerminal
 
 pytestmark = pytest.mark.timeout(300)

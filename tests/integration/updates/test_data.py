@@ -90,7 +90,7 @@ def test_rollback_with_data_undoes_migrations_of_postgresql(engine, tmp_path):
     shop.release("bad2")
     for _ in range(2):  # the second attempt's snapshot is of half-migrated data
         failed = shop.compose("up", "-d", check=False)
-    assert f"{tmp_path}/data of its dependencies may have been changed" in failed.stderr
+    assert f"{tmp_path}/data (a dependency's data) may have been changed" in failed.stderr
     assert shop.ask() == ["1 5"]
     shop.compose("rollback", "--with-data")
     assert shop.ask() == ["1 10"]

@@ -140,7 +140,7 @@ def test_a_release_that_answers_500_is_undone(shop, client):
     healthy = {"healthcheck": {"test": "true", "interval": "200ms"}} if client == "docker" else {}
     output = shop.deploy("broken", SHORT, status=1, **healthy)
     assert "fails the probe of shop.test (GET / answers with status 500) after 5 s" in output
-    assert 'raise the update setting "timeout"' in output
+    assert 'raise the update setting "timeout"' not in output
     assert "GET / shop.test 127.0.0.1 shop.test https" in output  # the proxy's headers, in its log
     assert output.count("its last log lines") == 1
     assert shop.server.fetch(DOMAIN) == (200, "one")
@@ -154,6 +154,54 @@ def test_a_release_whose_front_page_redirects_to_a_broken_page_is_undone(shop):
     environment = {"VERSION": "broken", "FRONT": "/login"}
     output = shop.deploy("broken", SHORT, status=1, environment=environment)
     assert "GET / (redirected to /login) answers with status 500" in output
+
+
+def test_a_release_that_answers_404_is_undone_unless_it_is_healthy(shop):
+    shop.has_volume = False
+    shop.begin()
+    # It also binds to its container name, which belongs to the old container in DNS.
+    resolve = "import socket; print(socket.gethostbyname('shop-web-1'))"
+    command = ["sh", "-c", f'httpd -f -h /control -p $$(/usr/bin/python3 -S -c "{resolve}"):80']
+    output = shop.deploy("two", SHORT, status=1, command=command)
+    assert "(GET / answers with status 404) after 5 s" in output
+    assert "org.sampan.domain.check" in output
+    assert shop.server.fetch(DOMAIN) == (200, "one")
+    output = shop.deploy("two", command=command, healthcheck={"test": "true"})
+    assert "now answers GET / with status 404; the previous version answered with 2xx" in output
+
+
+def test_an_additional_replica_gets_no_traffic_before_it_is_ready(shop):
+    def resolve():
+        return shop.server.sampan("exec", "shop-web-1", "nslookup", "-type=a", "web.").stdout
+
+    shop.has_volume = False
+    keys = {"ports": [], "expose": [80]}
+    shop.begin(**keys)
+    # The first replica is ready at once. The second answers 404 until it is released.
+    script = "cd /tmp; grep -q shop-web-1 /etc/hosts && echo first >index.html; httpd -f"
+    with ThreadPoolExecutor() as pool:
+        deploy = pool.submit(shop.deploy, "two", scale=2, command=["sh", "-c", script], **keys)
+        eventually(
+            lambda: (
+                deploy.done()
+                or not shop.server.sampan(
+                    "exec", "shop-web-2", "pidof", "httpd", check=False
+                ).returncode
+            )
+        )
+        assert {shop.server.fetch(DOMAIN) for _ in range(10)} == {(200, "first")}
+        assert resolve().count("Name:") == 1
+        shop.server.sampan("exec", "shop-web-2", "sh", "-c", "echo second >/tmp/index.html")
+        deploy.result()
+    shop.server.await_page(DOMAIN, "second")
+    assert resolve().count("Name:") == 2
+
+
+def test_a_rollback_with_data_waits_until_the_site_answers(shop):
+    shop.begin()
+    shop.deploy("two")
+    rollback = shop.server.sampan("compose", "-p", "shop", "rollback", "--with-data")
+    assert "Ready: it answers GET / with status 200" in rollback.stderr
 
 
 def test_an_old_container_that_fails_on_the_changed_data_is_reported_as_down(shop):

@@ -6,21 +6,27 @@ import re
 import shlex
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from integration.harness import SAMPAN, Engine, eventually, read_page
 from integration.updates.test_docker_compose import COMPOSE_2
+from integration.updates.test_other_writers import list_problems
 from support.ports import find_free_port
 from support.programs import write_script
 
 pytestmark = pytest.mark.timeout(240)
 
 IMPATIENT_DAEMON = """import runpy
-from sampan.engine.updates import policy, readiness
-policy.DEFAULT_READY_TIMEOUT_S = 2
+from sampan.engine.containers import update_policy
+from sampan.engine.deploys import hooks, running
+from sampan.engine.updates import readiness
+update_policy.DEFAULT_READY_TIMEOUT_S = 2
 readiness.PROGRESS_WINDOW_S = 3
 readiness.REPORT_INTERVAL_S = 1
+hooks.HOOK_TIMEOUT_S = 3
+running.MAX_DOWNTIME_S = 1
 runpy.run_module("sampan.cli", run_name="__main__")
 """
 SERVE = "echo $$VERSION >/tmp/index.html; exec httpd -f -h /tmp"
@@ -94,6 +100,43 @@ def test_a_migration_of_a_dependencys_data_may_finish(blog, keys):
     blog.deploy("one", **keys)
     blog.deploy("two", MIGRATE, **keys)
     assert (blog.read_version(), blog.count_rows()) == ("two", 30)
+
+
+def test_a_busy_dependency_does_not_extend_the_wait_for_a_container_that_ignores_it(blog):
+    blog.deploy("one")
+    assert blog.read_version() == "one"
+    blog.engine.sampan(
+        "exec", "-d", "blog-db-1", "sh", "-c", "while sleep .2; do date >/db/busy; done"
+    )
+    assert "doesn't listen on port 80 after 2 s" in blog.deploy("two", "sleep 600", status=1)
+
+
+def test_unchanged_data_of_a_dependency_is_not_mentioned(blog):
+    blog.deploy("one")
+    assert blog.read_version() == "one"
+    assert "Data:" not in blog.deploy("two", "exit 1", status=1)
+
+
+def test_only_the_hooks_of_a_first_start_are_unlimited(blog):
+    blog.deploy("one", post_start=[{"command": "sleep 4"}])
+    keys = {"post_start": [{"command": "sleep 600"}], "container_name": "recreated"}
+    assert "web hook ran longer than 3 s" in blog.deploy("two", status=1, **keys)
+
+
+def test_status_reports_a_change_that_keeps_a_service_down(blog):
+    keys = {"update": {"order": "stop-first", "timeout": "3m"}}
+    blog.deploy("one", **keys)
+    assert blog.read_version() == "one"
+    with ThreadPoolExecutor() as pool:
+        deploy = pool.submit(blog.deploy, "two", "sleep 600", status=1, **keys)
+        problem = eventually(
+            lambda: deploy.done() or list_problems(blog.engine).get("change of blog")
+        )
+        assert not deploy.done(), deploy.result()
+        blog.engine.sampan(*shlex.split(problem["Command"])[1:])
+        deploy.result()
+    assert blog.read_version() == "one"
+    eventually(lambda: "change of blog" not in list_problems(blog.engine))
 
 
 def test_log_output_is_progress_only_while_the_old_container_serves(blog):

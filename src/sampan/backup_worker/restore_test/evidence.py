@@ -22,12 +22,12 @@ from sampan.engine.readiness.check import (
     Readiness,
     ReadinessRequirements,
     check_readiness,
-    list_listening_ports,
     probe_baseline,
     select_probes,
 )
 from sampan.engine.sites.checks import CheckedRoute, ProbeAddress, add_checks
 from sampan.lib.concurrency.workers import Workers
+from sampan.linux.net.listeners import list_listening_ports
 from sampan.network.model import HOST
 from sampan.wire import codec
 from sampan.wire.container_views import StateView, SummaryNetworks

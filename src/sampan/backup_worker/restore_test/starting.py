@@ -24,9 +24,9 @@ from sampan.backup_worker.restore_test.start_groups import (
 from sampan.backup_worker.session import BackupSession, format_error
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
+from sampan.engine.containers.update_policy import read_policy
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.readiness.check import ReadinessEvidence, ReadinessRequirements
-from sampan.engine.updates.policy import read_policy
 from sampan.errors import Unavailable
 from sampan.lib.units import format_human_size
 from sampan.wire.container_views import StateView

@@ -30,19 +30,13 @@ from sampan.compose.apply.progress import (
     report_container_step,
     report_step,
 )
+from sampan.compose.apply.readiness import await_ready
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.resources import (
     list_inherited_volumes,
     make_network_body,
     make_volume_body,
     read_endpoint,
-)
-from sampan.compose.apply.rolling import (
-    await_ready,
-    join_failures,
-    make_stage_callbacks,
-    record_actions,
-    replace_container,
 )
 from sampan.compose.apply.translate import (
     CreateInputs,
@@ -100,11 +94,13 @@ class PlanExecutor:
         self._stopped_ids: set[str] = set()
         self._suspended: list[ObservedContainer] = []  # dependents first
         self._started_services: set[str] = set()
-        self._successor_ids: set[str] = set()  # the new containers of updates
+        # The containers that need no readiness check.
+        self._checked_ids = {
+            container.id for container in observed.containers if container.is_running
+        }
         self._injected_ids: set[str] = set()
         self._outdated_ids: frozenset[str] = frozenset()
         self.on_hook_output: HookOutputHandler | None = None  # gets the output of hooks
-        self._failed_updates: list[SampanError] = []
         self.containers = ProjectContainers(observed.containers)
         self.warnings: list[str] = []
 
@@ -114,34 +110,34 @@ class PlanExecutor:
         self._waiter = ConditionWaiter(self._api, progress, self.options.wait_timeout_s)
 
     def run(self, plan: ProjectPlan) -> None:
-        """Execute and record the plan. After a failure, restart suspended containers and raise."""
+        """Execute a plan without rolling updates. A failure restarts the suspended containers."""
+        self._run_actions(plan)
+        started = {action.key for action in plan.actions if action.kind in STARTING_ACTIONS}
+        members = self.containers.group_by_service()
+        await_started_dependencies(self._waiter, self.project, started, members)
+
+    def _run_actions(self, plan: ProjectPlan) -> None:
         self._outdated_ids = find_outdated_ids(plan)
         actions = (
             self._try_batch_start(plan) if self.options.parallel == UNLIMITED else plan.actions
         )
         steps = [self._make_step(action) for action in actions]
-        with record_actions(self._api, self.project, self.options.command, actions):
-            try:
-                run_steps(self._add_waits(plan, steps), self.options.parallel)
-            except KeyboardInterrupt:
-                for hook in list(self.containers.hooks):
-                    self._api.remove_container(hook, force=True)
-                raise
-            except SampanError as error:
-                self._resume_after_failure()
-                if self._failed_updates:
-                    raise join_failures([*self._failed_updates, error]) from error
-                raise
-            if self._failed_updates:
-                raise join_failures(self._failed_updates)
-            started = {action.key for action in plan.actions if action.kind in STARTING_ACTIONS}
-            members = self.containers.group_by_service()
-            await_started_dependencies(self._waiter, self.project, started, members)
+        try:
+            run_steps(self._add_waits(plan, steps), self.options.parallel)
+        except KeyboardInterrupt:
+            for hook in list(self.containers.hooks):
+                self._api.remove_container(hook, force=True)
+            raise
+        except SampanError:
+            self._resume_after_failure()
+            raise
 
     def prepare_for_engine(self, plan: ProjectPlan) -> None:
-        """Run the network, volume and keep steps, and copy files into kept stopped containers."""
+        """Create missing networks and volumes, and copy files into kept stopped containers."""
         resource_actions = [
-            action for action in plan.actions if action.subject is not Subject.CONTAINER
+            action
+            for action in plan.actions
+            if action.subject is not Subject.CONTAINER and action.kind is ActionKind.CREATE
         ]
         keep_actions = [action for action in plan.actions if action.kind is ActionKind.KEEP]
         run_steps(
@@ -153,7 +149,7 @@ class PlanExecutor:
         for action in keep_actions:
             if action.container and not action.container.is_alive:  # `create` copies no files
                 inject_files(
-                    self._api, self.project, self.project.services[action.key], action.name
+                    self._api, self.project, self.project.services[action.key], action.container.id
                 )
 
     def _resume_after_failure(self) -> None:
@@ -164,14 +160,11 @@ class PlanExecutor:
 
     def await_new_containers(self, *, rolling: bool) -> None:
         """Wait for containers of rolling-update services that were started, not replaced."""
-        checked_ids = {
-            container.id for container in self.observed.containers if container.is_running
-        } | self._successor_ids
         checks = [
             partial(await_ready, self._api, self._progress, member.name)
             for name, members in self.containers.group_by_service().items()
             for member in members
-            if member.id not in checked_ids
+            if member.id not in self._checked_ids
             and name in self.project.services
             and is_updated_by_engine(self.project, self.project.services[name], by_default=rolling)
         ]
@@ -230,7 +223,7 @@ class PlanExecutor:
         return [*waits.values(), *with_waits]
 
     def _prepare_start(self, service: ComposeService, *, uses_update: bool) -> None:
-        """Await dependencies, then run `pre_start` hooks, unless the update is being skipped."""
+        """Await dependencies, then run `pre_start` hooks."""
         dependencies = {
             name: dependency
             for name, dependency in service.depends_on.items()
@@ -239,7 +232,10 @@ class PlanExecutor:
         self._waiter.wait_for_dependencies(
             service.name, dependencies, self.containers.group_by_service()
         )
-        if service.pre_start and not (uses_update and self._failed_updates):
+        self._run_pre_start(service, uses_update=uses_update)
+
+    def _run_pre_start(self, service: ComposeService, *, uses_update: bool) -> None:
+        if service.pre_start:
             from sampan.compose.apply.start_hooks import PreStartHookRunner
 
             hooks = PreStartHookRunner(
@@ -338,39 +334,6 @@ class PlanExecutor:
                 self._stop_pid_dependents(dependent)
                 with ignore_not_found():  # a surplus replica is removed at the same time
                     self._stop(dependent)
-
-    def replace_container(self, action: PlanAction) -> None:
-        """Ask the engine to replace a running container.
-
-        A failure skips later updates, but is raised only by `run`: recreated containers must start.
-        """
-        old = action.container
-        service = self.project.services[action.key]
-        assert old is not None
-        if self._failed_updates:
-            return
-        request = {
-            "Config": self.make_create_request(service, action, old),
-            "Platform": choose_platform(self.project, service),
-            "RenewVolumes": self.options.renew_volumes,
-            "StopTimeout": self.options.stop_timeout_s,
-            "IsPrepared": bool(service.pre_start),
-        }
-        pauses = make_stage_callbacks(self._api, self.project, service)
-        try:
-            new_id = replace_container(self._api, self._progress, action.name, request, pauses)
-        except SampanError as error:
-            self._failed_updates.append(error)
-            return
-        self._successor_ids.add(new_id)
-        self.containers.drop(old.id)
-        self.containers.put(action.key, new_id, action.name)
-
-    def restart_container(self, action: PlanAction) -> None:
-        """Stop and start the container, with its hooks; do nothing if an update has failed."""
-        if not self._failed_updates:
-            self.stop_container(action)
-            self.start_container(action)
 
     def _create(
         self, action: PlanAction, name: str, replaced: ObservedContainer | None = None

@@ -4,21 +4,37 @@ The first Ctrl-C cancels the change, and the second exits without waiting. After
 or a lost connection, the engine continues the change.
 """
 
+from __future__ import annotations
+
 import os
 import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from threading import Thread
+from threading import Event, Thread
 
 from sampan.client.errors import ConnectFailed, EngineError
 from sampan.client.exchange import Response, quote
 from sampan.compose.api import FORBIDDEN, NOT_FOUND, EngineApi, Json
 from sampan.compose.apply.progress import Progress, StepEvent, StepPhase, StepReporter
 from sampan.errors import Conflict, SampanError, Unavailable
-from sampan.wire.extensions.features import PROJECT_CHANGES
+from sampan.wire.extensions.features import CHANGE_CONTROL, PROJECT_CHANGES
+from sampan.wire.projects.commands import format_discard_command
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from sampan.wire.projects.records import (
+        DeployRequestJson,
+        DiscardResultJson,
+        ProjectHeadJson,
+        ReleaseViewJson,
+        RollbackPreviewJson,
+        RollbackRequestJson,
+        RunningChangeViewJson,
+    )
 
 POLL_INTERVAL_S = 0.2
+WATCH_DELAY_S = 2.0  # a quick change needs no second connection
 
 
 class PlanOutdated(Conflict):
@@ -48,7 +64,7 @@ class ProjectChanges:
         self._reporter = StepReporter(progress, f"Project {project}")
         self._warn = warn
         self.last_number = 0
-        self.running: Json | None = None
+        self.running: RunningChangeViewJson | None = None
 
     def refresh_head(self) -> bool:
         """Update `last_number` and `running`, and return True.
@@ -58,7 +74,7 @@ class ProjectChanges:
         if not self._client.has_feature(PROJECT_CHANGES):
             return False
         try:
-            head = self._client.get(f"{self._path}/changes")
+            head: ProjectHeadJson = self._client.get(f"{self._path}/changes")
         except EngineError as error:
             if error.status not in {FORBIDDEN, NOT_FOUND}:  # a proxy for Docker's routes
                 raise
@@ -67,10 +83,16 @@ class ProjectChanges:
         self.running = head["Running"]
         return True
 
-    def await_idle(self) -> None:
+    @property
+    def _discard_hint(self) -> str:
+        if not self._client.has_feature(CHANGE_CONTROL):
+            return ""
+        return f"; to end the change at once: {format_discard_command(self._project)}"
+
+    def await_idle(self, *, discarded: int = 0) -> None:
         """Wait until no change is running, reporting the running change and its owner.
 
-        If it had to wait, finally reports "Planning again".
+        If it had to wait, finally reports "Planning again". The `discarded` change gets no hint.
         """
         reported = None
         while self.refresh_head() and (change := self.running):
@@ -78,23 +100,34 @@ class ProjectChanges:
                 reported = (change["Id"], change["Activity"])
                 parts = [change["Command"], f"by {change['Owner']}", f"{change['Seconds']} s"]
                 details = ", ".join(filter(None, [*parts, change["Activity"]]))
-                self._reporter.working(f"Waiting for change {change['Number']} ({details})")
+                hint = "" if change["Number"] == discarded else self._discard_hint
+                self._reporter.working(f"Waiting for change {change['Number']} ({details}){hint}")
             time.sleep(POLL_INTERVAL_S)
         if reported:
             self._reporter.done("Planning again")
 
-    def list_releases(self) -> list[Json]:
+    def list_releases(self) -> list[ReleaseViewJson]:
         """Return the rows of `compose history`, as ReleaseView objects."""
         return list(self._client.get(f"{self._path}/releases"))
 
-    def preview_rollback(self, request: Json) -> Json:
+    def preview_rollback(self, request: RollbackRequestJson) -> RollbackPreviewJson:
         """Return the RollbackPreview for a RollbackRequest, without changing anything."""
-        return dict(self._client.post(f"{self._path}/rollback/preview", body=request))
+        preview: RollbackPreviewJson = self._client.post(
+            f"{self._path}/rollback/preview", body=request
+        )
+        return preview
 
     def cancel(self, change: str, *, for_rollback: bool = False) -> None:
         """Ask the engine to cancel the change; `for_rollback` says that a rollback follows."""
         query = [("rollback", "1")] if for_rollback else []
         self._client.post(f"{self._path}/changes/{change}/cancel", query)
+
+    def discard(self, *, force: bool) -> DiscardResultJson:
+        """End the running change at once; without `force`, only if that interrupts no migration."""
+        result: DiscardResultJson = self._client.post(
+            f"{self._path}/discard", [("force", "1")] if force else []
+        )
+        return result
 
     def finish(self, change: str, error: str = "") -> str:
         """Acknowledge the result; return a summary of the state after a failure, or "".
@@ -106,7 +139,7 @@ class ProjectChanges:
 
     # --- the engine performs the steps ------------------------------------------------------------
 
-    def deploy(self, request: Json, *, is_attached: bool = False) -> None:
+    def deploy(self, request: DeployRequestJson, *, is_attached: bool = False) -> None:
         """Run a deploy. Raises PlanOutdated before any change, and EngineError for a failure.
 
         An attached `up` handles Ctrl-C itself, by stopping the project.
@@ -117,7 +150,7 @@ class ProjectChanges:
         else:
             self._follow_or_cancel(response, request["Id"])
 
-    def roll_back(self, request: Json) -> None:
+    def roll_back(self, request: RollbackRequestJson) -> None:
         """Run a rollback and report progress; Ctrl-C cancels it. Raises as `deploy` does."""
         self._follow_or_cancel(self._post("rollback", request), request["Id"])
 
@@ -125,7 +158,7 @@ class ProjectChanges:
         """Follow a running change to its end. Raises PlanOutdated if it has already finished."""
         self._follow(self._client.call("GET", f"{self._path}/changes/{change}"))
 
-    def _post(self, route: str, request: Json) -> Response:
+    def _post(self, route: str, request: DeployRequestJson | RollbackRequestJson) -> Response:
         """Submit a change; cancel it if Ctrl-C interrupts the request."""
         try:
             return self._client.post_raw(f"{self._path}/{route}", body=request)
@@ -144,7 +177,8 @@ class ProjectChanges:
             with suppress(SampanError):
                 self.cancel(change)
             self._reporter.warning(
-                "Cancelling", "after the current step; press Ctrl+C again to leave now"
+                "Cancelling",
+                f"after the current step; press Ctrl+C again to leave now{self._discard_hint}",
             )
 
         canceller = Thread(target=cancel)  # the interrupted code may hold the display's lock
@@ -201,17 +235,19 @@ class ProjectChanges:
     # --- the client performs the steps ------------------------------------------------------------
 
     @contextmanager
-    def hold_lock(self, request: Json) -> Iterator[None]:
+    def hold_lock(self, request: DeployRequestJson) -> Iterator[None]:
         """Hold the project's change lock during the block, and report the result to the engine.
 
         Raises PlanOutdated. After a SampanError in the block, prints the engine's summary as a
         warning.
         """
-        with closing(self._post("changes", {**request, "Driver": "client"})) as response:
+        request = {**request, "Driver": "client"}
+        with closing(self._post("changes", request)) as response:
             events = self._client.iter_objects(response)
             self._read_result(events)
             try:
-                yield
+                with self._interrupting_if_discarded(request["Id"]):
+                    yield
             except SampanError as error:
                 with suppress(SampanError):
                     if summary := self.finish(request["Id"], error.message):
@@ -220,7 +256,30 @@ class ProjectChanges:
             self.finish(request["Id"])
 
     @contextmanager
-    def record(self, request: Json) -> Iterator[None]:
+    def _interrupting_if_discarded(self, change: str) -> Iterator[None]:
+        """Interrupt the block as Ctrl-C does if `rollback --now` ends the change."""
+        finished = Event()
+
+        def watch() -> None:
+            if finished.wait(WATCH_DELAY_S) or not self._client.has_feature(CHANGE_CONTROL):
+                return
+            with (
+                suppress(SampanError, OSError),
+                closing(self._client.call("GET", f"{self._path}/changes/{change}")) as response,
+            ):
+                has_ended = any("Result" in event for event in self._client.iter_objects(response))
+                if has_ended and not finished.is_set():
+                    self._warn("another command has ended this change")
+                    os.kill(os.getpid(), signal.SIGINT)
+
+        Thread(target=watch, daemon=True).start()
+        try:
+            yield
+        finally:
+            finished.set()
+
+    @contextmanager
+    def record(self, request: DeployRequestJson) -> Iterator[None]:
         """Add the block to the history afterwards.
 
         It replaces nothing, so it needs no lock. A SampanError is recorded with its message, and

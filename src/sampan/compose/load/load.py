@@ -187,6 +187,18 @@ def load_tree(options: LoadOptions) -> LoadedTree:
     return LoadedTree(tree, name, project_files, environment, diagnostics)
 
 
+def read_project_name(options: LoadOptions) -> str:
+    """Return the project's name, without validating or interpolating the rest of its files.
+
+    Raises SampanError if a file is missing or is not YAML, since its `name` is then unknown.
+    """
+    project_files = find_project_files(options)
+    loader = TreeLoader(TreeOptions(stdin=options.stdin or ""), LoadDiagnostics())
+    for file in project_files.files:
+        loader.get_documents(file)
+    return _choose_name(options, project_files, loader)
+
+
 def _choose_name(options: LoadOptions, project_files: ProjectFiles, loader: TreeLoader) -> str:
     """Choose the project's name: from the option, environment, last `name` key or directory.
 

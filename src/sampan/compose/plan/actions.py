@@ -76,6 +76,10 @@ class ProjectPlan(LightRecord, frozen=True, kw_only=True):
     is_run_by_engine: bool = False
 
     @property
+    def has_rolling_updates(self) -> bool:
+        return any(action.kind is ActionKind.REPLACE for action in self.actions)
+
+    @property
     def changes(self) -> tuple[PlanAction, ...]:
         return tuple(action for action in self.actions if action.kind is not ActionKind.KEEP)
 

@@ -38,7 +38,12 @@ from sampan.compose.plan.restart_policies import list_restart_warnings
 from sampan.compose.plan.uploads import observe_files
 from sampan.errors import SampanError
 from sampan.lib.records import LightRecord, replace
-from sampan.wire.extensions.features import DATA_ROLLBACK, PROJECT_CHANGES, ROLLING_UPDATES
+from sampan.wire.extensions.features import (
+    CHANGE_CONTROL,
+    DATA_ROLLBACK,
+    PROJECT_CHANGES,
+    ROLLING_UPDATES,
+)
 
 
 class ImageProvider(Protocol):
@@ -154,8 +159,13 @@ class Convergence:
             # Another deploy may have moved the tags since our build.
             if self._list_engine_updated():
                 observed = replace(observed, images={**observed.images, **self._fetched})
-        executor = PlanExecutor(self._api, project, observed, self._progress, options)
-        return executor, self._plan_up(project, observed, stores_changes=changes is not None)
+        plan = self._plan_up(project, observed, stores_changes=changes is not None)
+        executor_class = PlanExecutor
+        if not plan.is_run_by_engine and (options.command or plan.has_rolling_updates):
+            from sampan.compose.fallback.executor import FallbackExecutor
+
+            executor_class = FallbackExecutor
+        return executor_class(self._api, project, observed, self._progress, options), plan
 
     def _prepare(self) -> tuple[Project, ObservedProject | None]:
         """Upload files, pull and build images, and return the project and its state.
@@ -187,19 +197,20 @@ class Convergence:
         """Plan a deploy with update settings, for the engine if it can perform all steps.
 
         The plan is marked `is_run_by_engine` only if it updates a container, or creates one while
-        the client is not attached. If a step needs the client, the result is an ordinary plan with
-        a warning.
+        the client is not attached. If a released engine can't perform a step, the result is an
+        ordinary plan with a warning.
         """
         options = self._options.plan
         plan = plan_up(project, observed, replace(options, can_replace_units=True))
         kinds = {ActionKind.REPLACE}
         if not self._options.is_attached:
-            kinds |= {ActionKind.CREATE, ActionKind.RECREATE}
+            kinds |= {ActionKind.CREATE, ActionKind.RECREATE, ActionKind.STOP}
         if not any(
             action.subject is Subject.CONTAINER and action.kind in kinds for action in plan.actions
         ):
             return plan
-        if not (reason := next(filter(None, map(_explain_client_step, plan.actions)), "")):
+        reason = next(filter(None, map(_explain_client_step, plan.actions)), "")
+        if not reason or self._api.client.has_feature(CHANGE_CONTROL):
             return replace(plan, is_run_by_engine=True)
         plan = plan_up(project, observed, options)
         warning = (
@@ -224,7 +235,7 @@ class Convergence:
         restart_warnings = list_restart_warnings(project, self._options.plan.untouched)
         warnings = (*observed.warnings, *plan.warnings, *restart_warnings)
         plan = replace(plan, warnings=(*warnings, *self._list_stale_warnings(observed)))
-        if any(action.kind is ActionKind.REPLACE for action in plan.actions):
+        if plan.has_rolling_updates:
             from sampan.compose.plan.preview import add_update_preview  # few plans have updates
 
             return add_update_preview(self._api, project, observed, plan)
@@ -278,10 +289,7 @@ class Convergence:
 
 
 def _explain_client_step(action: PlanAction) -> str:
-    """Return why only the client can perform an action, or "".
-
-    Only the client can recreate a network or volume, or change a container's name.
-    """
+    """Return why an engine without the feature `change-control` can't perform an action, or ""."""
     if action.subject is not Subject.CONTAINER and action.kind is ActionKind.RECREATE:
         return f"{action.subject} {action.name} is replaced"
     if action.container and action.container.name != action.name:

@@ -209,18 +209,22 @@ class ContainerComparison:
     def _compare_networks(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return a reason to recreate if a network is new or isn't joined, else "".
 
-        Only running containers are checked for membership. A service with `network_mode` is
-        skipped.
+        A stopped container differs only if it is on another network instead. A service with
+        `network_mode` is skipped.
         """
         if service.network_mode:
             return ""
+        names = {self._project.networks[key].name for key in service.networks}
         for key in service.networks:
             if (Subject.NETWORK, key) in self._new_resources:
                 return f"network {key} is new"
             network = self._observed.networks.get(self._project.networks[key].name)
-            if network is None or not container.is_running:
+            if network is None:
                 continue
-            if network.id not in container.networks:
+            is_moved = (
+                network.name not in container.network_names and container.network_names - names
+            )
+            if network.id not in container.networks and (container.is_running or is_moved):
                 return f"it isn't on network {key}"
         return ""
 

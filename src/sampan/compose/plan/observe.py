@@ -14,6 +14,7 @@ from sampan.compose.model import labels as names
 from sampan.compose.model.model import Project
 from sampan.errors import Conflict
 from sampan.lib.records import LightRecord
+from sampan.wire.projects.commands import format_discard_command
 
 RUNNING = "running"
 
@@ -33,6 +34,7 @@ class ObservedContainer(LightRecord, frozen=True, kw_only=True):
     image_label: str = ""
     reference: str = ""  # the image reference that the container was created with
     networks: frozenset[str] = frozenset()
+    network_names: frozenset[str] = frozenset()
     volumes: frozenset[str] = frozenset()
     labels: Mapping[str, str] = {}
 
@@ -122,6 +124,7 @@ def read_container(summary: Json) -> ObservedContainer:
         image=summary.get("ImageID", ""),
         image_label=labels.get(names.IMAGE, ""),
         reference=summary.get("Image", ""),
+        network_names=frozenset(endpoints),
         networks=frozenset(str(endpoint.get("NetworkID") or "") for endpoint in endpoints.values()),
         volumes=frozenset(str(mount.get("Name") or "") for mount in mounts),
         labels=labels,
@@ -209,8 +212,10 @@ def check_migrations_finished(
     for container in containers:
         is_awaited = container.service in awaited and not container.oneoff
         if container.state == RUNNING and (is_awaited or names.HOOK in container.labels):
+            project = container.labels.get(names.PROJECT, "")
             raise Conflict(
                 f"{container.name} is still running, and a service is waiting for it to complete: "
                 "try again after it exits",
-                hint=f"if it hangs: sampan stop {container.name}",
+                hint=f"if it hangs: sampan stop {container.name}, "
+                f"or {format_discard_command(project)}",
             )

@@ -38,6 +38,7 @@ from sampan.compose.plan.resources import plan_resources
 from sampan.compose.plan.unselected import add_network_restarts, check_replaced_volumes
 from sampan.errors import Conflict, InvalidArgument
 from sampan.lib.records import LightRecord, replace
+from sampan.wire.projects.commands import format_discard_command
 
 
 class Recreate(StrEnum):
@@ -252,7 +253,8 @@ class _PlanBuilder:
         if container.id in self._observed.updating:
             raise Conflict(
                 f"an update of {container.name} is still running, "
-                "and will continue in the background: try again when it has finished"
+                "and will continue in the background: try again when it has finished",
+                hint=f"if it hangs: {format_discard_command(self._project.name)}",
             )
         if policy is Recreate.FORCE:
             return "recreation is forced"

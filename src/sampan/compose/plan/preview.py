@@ -31,7 +31,7 @@ def add_update_preview(
         migrations = _list_migrations(project, plan, service)
         caveat = f", but not what {' and '.join(migrations)} wrote before" if migrations else ""
         for mount in preview["Places"]:
-            name = describe_volume(mount["Place"])
+            name = mount.get("Title") or describe_volume(mount["Place"])
             if mount["Obstacle"]:
                 skip_reasons.setdefault(name, {})[service] = mount["Obstacle"]
             elif mount["IsAutomatic"]:

@@ -14,6 +14,7 @@ from sampan.engine.auto_updates.watched import WatchedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.update_policy import read_policy
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import sort_for_start
@@ -23,7 +24,6 @@ from sampan.engine.deploys.jobs import replace_image
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.service import DeployService
 from sampan.engine.updates.lost_sources import check_sources
-from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, SampanError, Unavailable

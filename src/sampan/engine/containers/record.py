@@ -188,6 +188,8 @@ class ReplacementState(Struct, frozen=True):
     shared_ports: tuple[int, ...] = ()
     # The sites whose HTTP probes the old container passed.
     healthy_sites: tuple[str, ...] = field(name="answered", default=())
+    successful_sites: tuple[str, ...] = ()  # those of `healthy_sites` that must not get worse
+    is_discarded: bool = False  # the owner has ended the update, and wants the old container back
 
     @property
     def is_start_first(self) -> bool:

@@ -7,31 +7,37 @@ hook that may have begun, and whose result is unknown, fails the change instead 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
-from msgspec.structs import replace
-
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.run_resources import gather_all
+from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.deploys.conditions import RUNNING_OR_HEALTHY, ChangeConditions
 from sampan.engine.deploys.containers import ChangeContainers, get_template, wait_until
+from sampan.engine.deploys.data import ChangeData
+from sampan.engine.deploys.hooks import ChangeHooks
 from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.outcome import DATA_OVERWRITTEN
 from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.replacement import ServiceReplacement
+from sampan.engine.deploys.resources import ChangeResources
 from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.deploys.steps import STARTED_ACTIONS, DeployStep, StepKind
+from sampan.engine.deploys.scale_up import ScaleUp
+from sampan.engine.deploys.steps import DeployStep, StepKind, list_started
 from sampan.engine.deploys.throttle import ReplacementThrottle
 from sampan.engine.deploys.units import SharingUnit
+from sampan.engine.readiness.excerpts import FailureExcerpts, format_log_lines
 from sampan.engine.trash.rules import removing_for
-from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.project import COMPLETED_CONDITION, get_service
-from sampan.engine.updates.undo import format_log_lines
+from sampan.engine.updates.readiness import (
+    NO_BASELINE,
+    ReadinessWatch,
+)
+from sampan.engine.updates.replacer import Replacer
 from sampan.errors import Conflict, SampanError
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
-from sampan.wire.projects.replacement import DataRollbackRequest
 
 MIN_UPTIME_S = 0.5  # for `up --wait`, a container that exits this early doesn't count as running
 
@@ -44,19 +50,30 @@ class ResultUnknown(Conflict):
 
 
 class StepActions(ContainerOperation, kw_only=True):
+    """Maps each kind of step to its action. All state of a change is in its `ChangeRun`."""
+
     containers: ChangeContainers
     conditions: ChangeConditions
     renamer: Renamer
     journal: ChangeJournal
     throttle: ReplacementThrottle
-    data: DataRollback
+    data: ChangeData
+    excerpts: FailureExcerpts
+    hooks: ChangeHooks
+    replacer: Replacer
+    resources: ChangeResources
+    scale_up: ScaleUp
+    stopper: Stopper
+    watch: ReadinessWatch
     jobs: ChangeJobs
 
     async def perform(self, run: ChangeRun, step: DeployStep) -> None:
         """Run one step. Never returns if the engine is shutting down: the next daemon resumes."""
         actions: dict[StepKind, Callable[[ChangeRun, DeployStep], Awaitable[None]]] = {
-            StepKind.SNAPSHOT: self._take_snapshots,
-            StepKind.RESTORE_DATA: self._restore_data,
+            StepKind.SNAPSHOT: lambda *_: self.data.take_snapshots(run),
+            StepKind.RESTORE_DATA: self.data.restore,
+            StepKind.RENAME: lambda *_: self.resources.rename_containers(run),
+            StepKind.REPLACE_RESOURCES: lambda *_: self.resources.replace_all(run),
             StepKind.REMOVE_CONFLICTS: self._remove,
             StepKind.STOP: self._stop,
             StepKind.CREATE: self._create,
@@ -65,6 +82,7 @@ class StepActions(ContainerOperation, kw_only=True):
             StepKind.START: self._start,
             StepKind.POST_START: self._run_post_start,
             StepKind.REPLACE: lambda *_: self._make_replacement(run, step).replace_all(),
+            StepKind.SCALE_UP: self.scale_up.start_replicas,
             StepKind.RESTART: self._restart,
             StepKind.DRAIN: self._await_drained,
             StepKind.CHECK: self._check,
@@ -89,34 +107,36 @@ class StepActions(ContainerOperation, kw_only=True):
         members = [
             member for member in self.registry.list_all() if member.history_key == run.intent.key
         ]
-        if any(self.containers.replacer.is_stopping_for_shutdown(member.id) for member in members):
+        if any(self.replacer.is_stopping_for_shutdown(member.id) for member in members):
             run.close()
             await asyncio.Future()
 
-    def prepare_resumption(self, run: ChangeRun) -> None:
-        """Mark the data restore as not done if a rolled-back container has run on the data since.
-
-        A restart policy can start that container while the change is interrupted.
-        """
-        replaced = [member for member in run.target.containers if member.is_new]
-        for old in filter(None, map(self.containers.find_old, replaced)):
-            if old.state.running or self._has_run_on_data(run, old):
-                run.progress.done.discard(StepKind.RESTORE_DATA)
-
     async def clean_up_replacements(self, run: ChangeRun) -> None:
-        """Clean up after replacements that began but did not finish; record errors in `run`."""
+        """Clean up after replacements that did not finish; record errors in `run`."""
         for step in run.steps.values():
-            is_unfinished = step.id in run.progress.attempts and step.id not in run.progress.done
-            if step.kind is StepKind.REPLACE and is_unfinished:
-                try:
+            if step.id in run.progress.done:
+                continue
+            try:
+                if step.kind is StepKind.REPLACE and step.id in run.progress.attempts:
                     await self._make_replacement(run, step).recover()
-                except SampanError as error:
-                    run.record_failure(f"undo {step.service}", error)
+                elif step.kind is StepKind.SCALE_UP:
+                    await self.scale_up.remove_unready(run, step)
+            except SampanError as error:
+                run.record_failure(f"undo {step.service}", error)
 
     def _make_replacement(self, run: ChangeRun, step: DeployStep) -> ServiceReplacement:
         service = run.get_service(step.service)
-        unit = SharingUnit(run, service, self.containers, self.conditions, self.renamer)
-        return ServiceReplacement(unit, self.journal, self.throttle)
+        unit = SharingUnit(
+            run,
+            service,
+            self.containers,
+            self.conditions,
+            self.renamer,
+            self.hooks,
+            self.watch,
+            self.excerpts,
+        )
+        return ServiceReplacement(unit, self.replacer, self.journal, self.throttle)
 
     def _list_current(
         self, run: ChangeRun, step: DeployStep, actions: Iterable[TargetAction]
@@ -128,52 +148,6 @@ class StepActions(ContainerOperation, kw_only=True):
                 run.get_service(step.service).list_containers_with(*actions),
             )
         )
-
-    # --- data -------------------------------------------------------------------------------------
-
-    async def _take_snapshots(self, run: ChangeRun, _step: DeployStep) -> None:
-        await self.take_snapshots(run)
-
-    async def take_snapshots(self, run: ChangeRun) -> None:
-        """Snapshot the data of the replaced services that request it, and of their dependencies."""
-        containers: list[Container] = []
-        for service in run.target.Services:
-            if service.WantsSnapshot:
-                replaced = service.list_containers_with(TargetAction.RECREATE, TargetAction.REPLACE)
-                containers += map(self.containers.get_current, replaced)
-        if containers:
-            await self.data.data.snapshot_all(containers, run.intent.entry.Snapshot)
-
-    def resolve_container_ids(self, data: DataRollbackRequest) -> DataRollbackRequest:
-        """Return the request with the current IDs of the containers that it names."""
-        return replace(
-            data,
-            Changes={self.registry.get(name).id: number for name, number in data.Changes.items()},
-            Replaced=[self.registry.get(name).id for name in data.Replaced],
-        )
-
-    async def _restore_data(self, run: ChangeRun, step: DeployStep) -> None:
-        """Wait for earlier updates, save the old containers' start times, then restore the data.
-
-        In a repeated step, data that is already reverted is not an error.
-        """
-        assert run.intent.data is not None
-        for member in run.target.containers:
-            await self.containers.await_earlier_update(member)
-        request = self.resolve_container_ids(run.intent.data)
-        stopped = map(self.registry.get, request.Replaced)
-        run.progress.data_starts_ns = {old.id: old.state.started_ns for old in stopped}
-        await run.save()
-        await self.data.roll_back(run.intent.key, request, is_retry=run.is_repeated(step))
-
-    def _has_run_on_data(self, run: ChangeRun, old: Container) -> bool:
-        """Return whether a container has started since the change restored its data.
-
-        A stopped container with a restart count was only crash-looping, and doesn't count.
-        """
-        started_ns = run.progress.data_starts_ns.get(old.id, old.state.started_ns)
-        was_looping = old.restart_count and not old.state.running  # until the restore stopped it
-        return old.state.started_ns != started_ns and not was_looping
 
     # --- creating and removing --------------------------------------------------------------------
 
@@ -187,6 +161,7 @@ class StepActions(ContainerOperation, kw_only=True):
         async def remove(container: Container) -> None:
             with run.reporting(container.name, "Stopping", "Stopped"):
                 await self.containers.stop(run, container, services.get(get_service(container)))
+            await self.containers.await_predecessors(run, container)
             with (
                 run.reporting(container.name, "Removing", "Removed"),
                 removing_for(run.intent.trash_client),
@@ -246,8 +221,8 @@ class StepActions(ContainerOperation, kw_only=True):
         on the restored data.
         """
         containers = self.containers
-        old = await containers.replacer.stopper.get_after_start(old.id)
-        if self._has_run_on_data(run, old):
+        old = await self.stopper.get_after_start(old.id)
+        if self.data.has_run_on_data(run, old):
             text = (
                 f"another command has started {old.name} meanwhile: "
                 "the newer version may have changed the restored data"
@@ -256,16 +231,16 @@ class StepActions(ContainerOperation, kw_only=True):
         if run.is_resumed:
             await self.journal.record_retry(run.intent, old)
         if old.state.status == "running":  # first: a hook may fail or need the PID sharers
-            await containers.run_hooks(service, old, service.Hooks.PreStop)
+            await self.hooks.run(run, old, service.Hooks.PreStop)
         await self._stop_pid_sharers(run, old)
         await containers.stop(run, old)
         run.check_not_aborted()
         template = get_template(member)
         options = containers.make_options(run, template)
         try:
-            await containers.replacer.replace(
-                old.id, containers.resolve_request(run, template), options
-            )
+            if service.WantsSnapshot and old.state.running:
+                await self.data.snapshot_stopped(run, old)
+            await self.replacer.replace(old.id, containers.resolve_request(run, template), options)
         except (SampanError, OSError):
             run.check_not_aborted()
             if old.state.running and not run.intent.data:
@@ -314,7 +289,8 @@ class StepActions(ContainerOperation, kw_only=True):
                 with run.reporting(hook.Name, "Running", "Exited"):
                     if progress_key not in run.progress.attempts:
                         await self._start_hook(run, hook, progress_key)
-                    await self._await_hook(hook, title)
+                    async with run.interruptible():
+                        await self._await_hook(hook, title)
                 await self._block_if_shutting_down(run)
                 run.progress.done.add(progress_key)
                 await run.save()
@@ -351,7 +327,7 @@ class StepActions(ContainerOperation, kw_only=True):
         if not container.state.started_ns:
             raise ResultUnknown(f"the {title}")
         if status := container.state.exit_code:
-            log = format_log_lines(await self.conditions.update_undo.read_last_lines(container))
+            log = format_log_lines(await self.excerpts.read_last_lines(container))
             raise Conflict(f"{title} exited with status {status}{log}")
 
     def _was_started(self, run: ChangeRun, container: Container) -> bool:
@@ -377,15 +353,18 @@ class StepActions(ContainerOperation, kw_only=True):
             with run.reporting(container.name, "Starting", "Started"):
                 await self.containers.start(container)
 
-        await gather_all(*map(start, self._list_current(run, step, STARTED_ACTIONS)))
+        members = list_started(run.get_service(step.service))
+        await gather_all(*map(start, list(map(self.containers.get_current, members))))
 
     async def _run_post_start(self, run: ChangeRun, step: DeployStep) -> None:
         """Run the service's `post_start` hooks. Raises ResultUnknown if the step is repeated."""
         service = run.get_service(step.service)
         if run.is_repeated(step):
             raise ResultUnknown(f"a post_start hook of {service.Name}")
-        for container in self._list_current(run, step, STARTED_ACTIONS):
-            await self.containers.run_hooks(service, container, service.Hooks.PostStart)
+        for member in list_started(service):
+            container = self.containers.get_current(member)
+            is_first = member.Action in {TargetAction.CREATE, TargetAction.START}
+            await self.hooks.run(run, container, service.Hooks.PostStart, is_first_start=is_first)
 
     async def _restart(self, run: ChangeRun, step: DeployStep) -> None:
         """Stop and start the service's containers, with their `pre_stop` and `post_start` hooks.
@@ -400,7 +379,7 @@ class StepActions(ContainerOperation, kw_only=True):
             run.check_not_aborted()
             with run.reporting(container.name, "Starting", "Started"):
                 await self.containers.start(container)
-                await self.containers.run_hooks(service, container, service.Hooks.PostStart)
+                await self.hooks.run(run, container, service.Hooks.PostStart)
 
     # --- checking ---------------------------------------------------------------------------------
 
@@ -410,27 +389,13 @@ class StepActions(ContainerOperation, kw_only=True):
         await wait_until(lambda: not any(member.Id in self.registry for member in replaced))
 
     async def _check(self, run: ChangeRun, step: DeployStep) -> None:
-        """Run the readiness checks of the started containers concurrently, and report progress.
+        """Run the readiness checks of the started containers concurrently."""
 
-        A container that needed no wait reports nothing. A failed check is reported and raised.
-        """
+        async def check(member: TargetContainer) -> None:
+            baseline = run.intent.baselines.get(member.Name, NO_BASELINE)
+            await self.conditions.await_ready(run, self.containers.get_current(member), baseline)
 
-        async def check(container: Container) -> None:
-            lines: list[str] = []
-
-            async def report(line: str) -> None:
-                lines.append(line)
-                run.report(container.name, f"Waiting: {line}")
-
-            try:
-                await self.containers.replacer.await_first_ready(container.id, report)
-            except SampanError:
-                run.report(container.name, "Error", "error")
-                raise
-            if lines:
-                run.report(container.name, "Ready", "done")
-
-        await gather_all(*map(check, self._list_current(run, step, STARTED_ACTIONS)))
+        await gather_all(*map(check, list_started(run.get_service(step.service))))
 
     async def _verify(self, run: ChangeRun, _step: DeployStep) -> None:
         """Raise Conflict unless the whole target is installed and no updated container has died.
@@ -456,4 +421,4 @@ class StepActions(ContainerOperation, kw_only=True):
                 # After a crash, the owner of a unit commits without a check of its sharers.
                 needs_check = not container.state.pid or (run.is_resumed and service.Name in units)
                 if is_checked and needs_check and not service.IsMigration:
-                    await self.containers.replacer.await_first_ready(container.id)
+                    await self.watch.await_first_ready(container.id)

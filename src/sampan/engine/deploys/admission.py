@@ -1,28 +1,42 @@
 """Validate a target against the engine and build the intent of a change. Changes no container."""
 
-from collections.abc import Sequence
+import asyncio
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
 from sampan.engine.causes import get_current_cause
+from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
-from sampan.engine.definitions.containers import plan_from_definition
-from sampan.engine.definitions.model import ContainerDefinition
-from sampan.engine.deploys.containers import get_template
+from sampan.engine.deploys.containers import get_template, plan_member
+from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.model import ChangeIntent, ProjectChanged
 from sampan.engine.deploys.outcome import explain_rollback_risk
-from sampan.engine.deploys.references import list_shared, map_units
+from sampan.engine.deploys.references import (
+    collect_reachable,
+    drop_future_references,
+    list_shared,
+    map_units,
+)
 from sampan.engine.trash.rules import find_client
-from sampan.engine.updates.history.changes import is_release
+from sampan.engine.updates.history.changes import find_job_images, is_release
+from sampan.engine.updates.history.histories import ProjectHistories
+from sampan.engine.updates.history.installed import (
+    map_expected,
+)
 from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
-from sampan.engine.updates.project import get_service
+from sampan.engine.updates.outcomes import format_version_key
+from sampan.engine.updates.project import get_service, list_dependencies
+from sampan.engine.updates.readiness import (
+    ReadinessWatch,
+)
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import InvalidArgument
 from sampan.network.model import HOST
-from sampan.wire.containers import CreateRequest, NetworkingRequest
 from sampan.wire.extensions.labels import DOMAIN
 from sampan.wire.projects.deploys import (
     ChangeDriver,
@@ -43,6 +57,10 @@ from sampan.wire.projects.replacement import (
 class ChangeAdmission(ContainerOperation, kw_only=True):
     journal: ChangeJournal
     replacer: Replacer
+    creator: Creator
+    histories: ProjectHistories
+    jobs: ChangeJobs
+    watch: ReadinessWatch
 
     async def admit(self, key: str, request: DeployRequest) -> tuple[ChangeIntent, list[str]]:
         """Return the intent and any warnings.
@@ -53,7 +71,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         """
         if request.Command != ROLLBACK:
             await self.journal.accept_recovered_change(key)
-        entries = self.journal.histories.list_entries(key)
+        entries = self.histories.list_entries(key)
         target = request.Target
         members = self.journal.list_members(key)
         if request.Driver is ChangeDriver.NONE:
@@ -66,7 +84,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         if request.Driver is ChangeDriver.ENGINE:
             target = await self._pin_images(request, warnings)
             stop_first = await self._list_stop_first(target)
-            conflicts = await self._list_conflicts(target)
+            conflicts = await self._list_conflicts(target, stop_first)
         cause = get_current_cause()
         entry = await self._build_entry(key, request, entries, members)
         entry = replace(entry, Owner=await self.workers.run(cause.describe))
@@ -87,7 +105,62 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
             can_roll_back=target.IsAtomic and has_release and not explain_rollback_risk(entries),
             starts_ns={member.id: member.state.started_ns for member in members},
         )
+        if request.Driver is ChangeDriver.ENGINE:
+            intent = await self._add_previous_state(
+                intent, entries, members, has_release=has_release
+            )
         return intent, warnings
+
+    async def _add_previous_state(
+        self,
+        intent: ChangeIntent,
+        entries: Sequence[ProjectChange],
+        members: Sequence[Container],
+        *,
+        has_release: bool,
+    ) -> ChangeIntent:
+        """Return the intent with what the engine needs to check its steps and to undo them."""
+        target = intent.target
+        entry = intent.entry
+        is_rollback = entry.Command == ROLLBACK
+        reinstated = _list_reinstated(target, map_expected(entries, members))
+        if has_release and not is_rollback:
+            services = {service.Name for service in target.Services}
+            surplus = [
+                await self.histories.describe(member)
+                for member in members
+                if member.id in target.Removals and get_service(member) in services
+            ]
+            created = {
+                member.Name: service.Name
+                for service in target.Services
+                for member in service.list_containers_with(TargetAction.CREATE)
+                if member.Name not in reinstated
+            }
+            entry = replace(entry, Removed=entry.Removed + surplus, NewContainers=created)
+        recreated = [
+            member
+            for service in target.Services
+            if service.IsChecked
+            for member in service.list_containers_with(TargetAction.RECREATE)
+        ]
+        baselines = await asyncio.gather(
+            *(
+                self.watch.observe(self.registry.get(member.Id), is_rollback=is_rollback)
+                for member in recreated
+            )
+        )
+        return replace(
+            intent,
+            entry=entry,
+            reinstated=tuple(reinstated),
+            baselines=dict(zip((member.Name for member in recreated), baselines, strict=True)),
+            renames={
+                member.Id: member.Name
+                for member in target.containers
+                if member.Id and self.registry.get(member.Id).name != member.Name
+            },
+        )
 
     def _check_plan_is_current(
         self,
@@ -103,7 +176,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         if (
             last_number != request.Last
             or has_unseen
-            or any(map(self.journal.histories.is_replaced, target_ids))
+            or any(map(self.histories.is_replaced, target_ids))
         ):
             raise ProjectChanged(key)
 
@@ -139,11 +212,11 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         """
         if (template := member.Template) is None:
             raise InvalidArgument(f"the target has no template for the new container {member.Name}")
-        config = self._drop_future_references(template.Config, request.Target)
+        config = drop_future_references(template.Config, request.Target)
         is_exact = request.Command in {ROLLBACK, AUTO_UPDATE}
         if is_exact:
             config = replace(config, Image=template.ImageId)
-        planned = await self.replacer.creator.plan(config, platform=template.Platform or None)
+        planned = await self.creator.plan(config, platform=template.Platform or None)
         new = planned.container
         if member.Action is TargetAction.REPLACE:
             old = self.registry.get(member.Id)
@@ -158,18 +231,6 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         config = replace(template.Config, Image=new.image_name)
         return replace(member, Template=replace(template, Config=config, ImageId=new.image_id))
 
-    def _drop_future_references(self, config: CreateRequest, target: DeployTarget) -> CreateRequest:
-        """Return a request that can be checked before the containers that it refers to exist.
-
-        If it refers to one, all namespace modes, `VolumesFrom`, links and endpoints are cleared.
-        """
-        host = config.HostConfig
-        names = list_shared(host) | {link.partition(":")[0] for link in host.Links or ()}
-        if names.isdisjoint(member.Name for member in target.containers if not member.Id):
-            return config
-        host = replace(host, NetworkMode="", PidMode="", IpcMode="", VolumesFrom=None, Links=None)
-        return replace(config, HostConfig=host, NetworkingConfig=NetworkingRequest())
-
     async def _list_stop_first(self, target: DeployTarget) -> list[str]:
         """Return, sorted, the services whose old containers must stop before the new ones start.
 
@@ -179,43 +240,50 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         for service in target.Services:
             for member in service.list_containers_with(TargetAction.REPLACE)[:1]:
                 template = get_template(member)
-                config = self._drop_future_references(template.Config, target)
+                config = drop_future_references(template.Config, target)
                 options = ReplaceOptions(template.Platform or None, template.ImageId)
                 _, reason = await self.replacer.plan(self.registry.get(member.Id), config, options)
                 if reason:
                     services.add(service.Name)
         return sorted(services)
 
-    async def _list_conflicts(self, target: DeployTarget) -> list[str]:
+    async def _list_conflicts(self, target: DeployTarget, stop_first: Sequence[str]) -> list[str]:
         """Return the IDs of the containers to remove first, to avoid collisions with new ones.
 
-        Of the target's removals, these are surplus replicas, holders of a needed name, users of
-        another container's namespaces or volumes, and those that have data or a kind of exclusive
-        resource in common with a starting container.
+        Of the target's removals, these are holders of a needed name, users of another container's
+        namespaces or volumes, and those that have data or a kind of exclusive resource in common
+        with a starting container. A surplus replica of a service with a rolling update collides
+        only over host ports, so that a failure leaves the previous scale.
         """
+        if target.Networks or target.Volumes:
+            return list(target.Removals)
+        remaining = {service.Name for service in target.Services if service.Containers}
+        stopping = set(stop_first) | {
+            service.Name
+            for service in target.Services
+            if service.list_containers_with(TargetAction.RECREATE)
+        }
         removed = list(filter(None, map(self.registry.find, target.Removals)))
         starting = []
         for member in target.containers if removed else ():
             if member.is_new:
-                template = get_template(member)
-                config = self._drop_future_references(template.Config, target)
-                definition = ContainerDefinition(Name="", ImageId=template.ImageId, Request=config)
-                planned = await plan_from_definition(
-                    self.replacer.creator, definition, template.Platform or None
-                )
-                starting.append(planned.container)
+                starting.append(await plan_member(self.creator, target, member))
             elif member.Action is TargetAction.START:
                 starting.append(self.registry.get(member.Id))
         conflicts: list[str] = []
         for old in removed:
-            is_surplus = any(service.Name == get_service(old) for service in target.Services)
             is_named = any(member.Name == old.name for member in target.containers)
             collisions = [
                 _list_exclusive_resources(old) & _list_exclusive_resources(new)
                 or await self.claims.users.has_shared_data(old, new)
                 for new in starting
             ]
-            if is_surplus or is_named or list_shared(old.host) or any(collisions):
+            if get_service(old) in remaining:
+                collisions = [
+                    get_service(old) in stopping,
+                    any((old.host.PortBindings or {}).values()),
+                ]
+            if is_named or list_shared(old.host) or any(collisions):
                 conflicts.append(old.id)
         return conflicts
 
@@ -232,7 +300,6 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
 
         The entry is in the state RUNNING, and is not stored yet.
         """
-        histories = self.journal.histories
         target = request.Target
         previous = next((entry for entry in reversed(entries) if entry.Id), None)
         replaced = [
@@ -240,7 +307,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
             for member in target.containers
             if member.is_new and member.Id
         ]
-        entry = await histories.make_change(key, entries, request.Command, replaced)
+        entry = await self.histories.make_change(key, entries, request.Command, replaced)
         desired = {service.Name for service in target.Services}
         orphans = [
             member
@@ -251,7 +318,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
         created = {service.Name for service in target.Services if service.has_new} - existing
         # Without a previous record, a missing container may just have been removed by hand.
         recorded = set(previous.Members or ()) if previous else created
-        job_images = previous.JobImages if previous else {}
+        job_images = find_job_images(entries)
         return replace(
             entry,
             Id=request.Id,
@@ -260,9 +327,10 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
             Members=sorted((recorded | existing | desired) - set(map(get_service, orphans))),
             Created=sorted(created),
             Added=sorted(created - recorded),
-            Removed=[await histories.describe(orphan) for orphan in orphans],
+            Removed=[await self.histories.describe(orphan) for orphan in orphans],
             Jobs=await self._list_previous_jobs(key, target, job_images) if members else [],
             JobImages=job_images,
+            DataDependencies=_map_data_dependencies(target, members),
             Versions={
                 service.Name: service.Version for service in target.Services if service.has_new
             },
@@ -275,7 +343,7 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
 
         A new job has only a name. `images` has the recorded image IDs, by job name.
         """
-        jobs = self.journal.jobs
+        jobs = self.jobs
         current = await jobs.load_current(key) if target.Jobs else {}
         changed = []
         for job in target.Jobs:
@@ -285,6 +353,37 @@ class ChangeAdmission(ContainerOperation, kw_only=True):
             if previous != replace(job, ImageId=job.ImageId or await jobs.resolve_image(job)):
                 changed.append(previous)
         return changed
+
+
+def _list_reinstated(target: DeployTarget, expected: Mapping[str, list[str]]) -> list[str]:
+    """Return the names of the new containers that only stand in for missing, equal ones."""
+    names = []
+    for service in target.Services:
+        versions = expected.get(service.Name, [])
+        missing_count = max(
+            0, len(versions) - sum(bool(member.Id) for member in service.Containers)
+        )
+        for member in service.list_containers_with(TargetAction.CREATE)[:missing_count]:
+            template = get_template(member)
+            if format_version_key(template.ImageId, template.Config.Labels) in versions:
+                names.append(member.Name)
+    return names
+
+
+def _map_data_dependencies(
+    target: DeployTarget, members: Sequence[Container]
+) -> dict[str, list[str]]:
+    """Return each changing service's transitive dependencies, in either version of the project."""
+    graph: defaultdict[str, set[str]] = defaultdict(set)
+    for service in target.Services:
+        graph[service.Name].update(dependency.Service for dependency in service.DependsOn)
+    for member in members:
+        graph[get_service(member)].update(entry.service for entry in list_dependencies(member))
+    return {
+        service.Name: sorted(collect_reachable(graph[service.Name], graph.__getitem__))
+        for service in target.Services
+        if service.has_new and graph[service.Name]
+    }
 
 
 def _list_exclusive_resources(container: Container) -> set[str]:

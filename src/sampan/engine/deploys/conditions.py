@@ -10,11 +10,19 @@ import time
 
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.deploys.containers import POLL_INTERVAL_S
 from sampan.engine.deploys.runner import ChangeRun
+from sampan.engine.readiness.excerpts import FailureExcerpts
 from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service
-from sampan.engine.updates.undo import UpdateUndo, format_diagnosis, format_log_lines
-from sampan.errors import Conflict, Unavailable
+from sampan.engine.updates.readiness import (
+    NO_BASELINE,
+    ReadinessWatch,
+    describe_ready,
+    describe_worse_answer,
+)
+from sampan.engine.updates.requirements import ServingBaseline
+from sampan.errors import Conflict, SampanError, Unavailable
 from sampan.wire.projects.deploys import TargetDependency
 
 HEALTHY = "service_healthy"
@@ -61,7 +69,35 @@ def is_met(container: Container, condition: str) -> bool:
 
 
 class ChangeConditions(ContainerOperation, kw_only=True):
-    update_undo: UpdateUndo
+    excerpts: FailureExcerpts
+    stopper: Stopper
+    watch: ReadinessWatch
+
+    async def await_ready(
+        self, run: ChangeRun, container: Container, baseline: ServingBaseline = NO_BASELINE
+    ) -> None:
+        """Wait until a started container is ready, and report the progress and the result.
+
+        A container without a baseline that needed no wait reports nothing. Raises Conflict.
+        """
+        lines: list[str] = []
+
+        async def report(line: str) -> None:
+            lines.append(line)
+            run.report(container.name, f"Waiting: {line}")
+
+        try:
+            async with run.interruptible():
+                result = await self.watch.await_first_ready(container.id, report, baseline)
+        except SampanError:
+            run.report(container.name, "Error", "error")
+            raise
+        if result and result.is_worse:
+            run.warn(describe_worse_answer(container, result))
+        if lines or baseline.ports:
+            run.report(
+                container.name, f"Ready: {describe_ready(result)}" if result else "Exited", "done"
+            )
 
     async def await_dependency(
         self, run: ChangeRun, service: str, dependency: TargetDependency
@@ -99,10 +135,10 @@ class ChangeConditions(ContainerOperation, kw_only=True):
         done_status = "Exited" if condition == COMPLETED_CONDITION else "Healthy"
         with run.reporting(container.display_name, "Waiting", done_status):
             try:
-                await self._poll(container, condition, run.target.WaitTimeout)
+                async with run.interruptible():
+                    await self._poll(container, condition, run.target.WaitTimeout)
             except ConditionFailed as error:
-                log = format_log_lines(await self.update_undo.read_last_lines(container))
-                log += format_diagnosis(await self.update_undo.diagnose(container))
+                log = await self.excerpts.describe(container)
                 if isinstance(error, MigrationExited):
                     raise MigrationExited(error.migration, log) from error
                 raise ConditionFailed(f"{error.message}{log}") from error
@@ -114,9 +150,7 @@ class ChangeConditions(ContainerOperation, kw_only=True):
         restart loop, and Unavailable after the timeout.
         """
         started_s = time.monotonic()
-        while not is_met(
-            current := await self.update_undo.stopper.get_after_start(container.id), condition
-        ):
+        while not is_met(current := await self.stopper.get_after_start(container.id), condition):
             waited_s = time.monotonic() - started_s
             exits = current.restart_count - container.restart_count
             if current.state.status == "created":

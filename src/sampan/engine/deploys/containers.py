@@ -2,31 +2,36 @@
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import suppress
 
 from msgspec.structs import replace
 
+from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.io.archive import Archives
-from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, Container
-from sampan.engine.containers.run.remove import RemovalInProgress
+from sampan.engine.containers.run.remove import RemovalInProgress, Remover
+from sampan.engine.containers.run.start import ContainerStarter
+from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
-from sampan.engine.deploys.references import list_shared, rewrite_shared
+from sampan.engine.deploys.hooks import ChangeHooks
+from sampan.engine.deploys.references import drop_future_references, list_shared, rewrite_shared
 from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.updates.replacer import ReplaceOptions, Replacer
+from sampan.engine.updates.replacer import ReplaceOptions
 from sampan.errors import Conflict, NotFound, NotModified
 from sampan.wire.containers import CreateRequest
-from sampan.wire.execs import ExecCreate, ExecStart
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
-from sampan.wire.projects.deploys import ContainerTemplate, TargetContainer, TargetService
-from sampan.wire.stdcopy import Demultiplexer
+from sampan.wire.projects.deploys import (
+    ContainerTemplate,
+    DeployTarget,
+    TargetContainer,
+    TargetService,
+)
 
 POLL_INTERVAL_S = 0.05
 CONFIG_HASH_LABEL = f"{COMPOSE_PREFIX}config-hash"
-_MAX_HOOK_OUTPUT_BYTES = 16 << 10
 
 
 async def wait_until(condition: Callable[[], object]) -> None:
@@ -40,10 +45,21 @@ def get_template(member: TargetContainer) -> ContainerTemplate:
     return member.Template
 
 
+async def plan_member(creator: Creator, target: DeployTarget, member: TargetContainer) -> Container:
+    """Return the record that a new container would have, without creating anything."""
+    template = get_template(member)
+    config = drop_future_references(template.Config, target)
+    definition = ContainerDefinition(Name="", ImageId=template.ImageId, Request=config)
+    return (await plan_from_definition(creator, definition, template.Platform or None)).container
+
+
 class ChangeContainers(ContainerOperation, kw_only=True):
-    replacer: Replacer
+    creator: Creator
+    starter: ContainerStarter
+    stopper: Stopper
+    remover: Remover
     archives: Archives
-    execs: Execs
+    hooks: ChangeHooks
 
     def find_old(self, member: TargetContainer) -> Container | None:
         """Return the member's original container, or None if it is gone or has been replaced."""
@@ -79,6 +95,18 @@ class ChangeContainers(ContainerOperation, kw_only=True):
             return all(container.replacement_state.role == ROLE_RETIRED for container in hidden)
 
         await wait_until(is_decided)
+
+    async def await_predecessors(self, run: ChangeRun, container: Container) -> None:
+        """Wait until the containers that this one has replaced are gone: its removal kills them."""
+
+        def is_alone() -> bool:
+            hidden = self.registry.list_counterparts(container.id)
+            return all(other.replacement_state.role != ROLE_RETIRED for other in hidden)
+
+        if not is_alone():
+            with run.reporting(container.name, "Waiting: its previous version drains", "Drained"):
+                async with run.interruptible():
+                    await wait_until(is_alone)
 
     def resolve_request(
         self, run: ChangeRun, template: ContainerTemplate, new_ids: Mapping[str, str] | None = None
@@ -132,9 +160,8 @@ class ChangeContainers(ContainerOperation, kw_only=True):
                 for path, volume in template.Volumes.items()
             ],
         )
-        creator = self.replacer.creator
-        planned = await plan_from_definition(creator, definition, template.Platform or None)
-        [created] = await creator.create_all([planned])
+        planned = await plan_from_definition(self.creator, definition, template.Platform or None)
+        [created] = await self.creator.create_all([planned])
         return self.registry.get(created.id)
 
     async def copy_files(self, container: Container, template: ContainerTemplate) -> None:
@@ -148,7 +175,7 @@ class ChangeContainers(ContainerOperation, kw_only=True):
     async def start(self, container: Container) -> None:
         """Start a container, unless it is already running."""
         with suppress(NotModified):
-            await self.replacer.starter.start(container.id)
+            await self.starter.start(container.id)
 
     async def stop(
         self, run: ChangeRun, container: Container, service: TargetService | None = None
@@ -158,36 +185,20 @@ class ChangeContainers(ContainerOperation, kw_only=True):
         Ignores a container that is already stopped or removed.
         """
         if service and container.state.status == "running":
-            await self.run_hooks(service, container, service.Hooks.PreStop)
+            await self.hooks.run(run, container, service.Hooks.PreStop)
         with suppress(NotModified, NotFound):
-            await self.replacer.stopper.stop(container.id, run.target.StopTimeout)
+            await self.stopper.stop(container.id, run.target.StopTimeout)
+
+    async def withdraw(self, run: ChangeRun, new: Container) -> None:
+        """Stop and remove a new container that has not taken over, without hooks."""
+        with suppress(NotModified, NotFound):
+            await self.stopper.stop(new.id, 0 if run.is_discarded else run.target.StopTimeout)
+        await self.remove(new)
 
     async def remove(self, container: Container, *, volumes: bool = False) -> None:
         """Force-remove a container, unless it is already gone or being removed."""
         with suppress(NotFound, RemovalInProgress):
-            await self.replacer.remover.remove(container.id, force=True, volumes=volumes)
-
-    async def run_hooks(
-        self, service: TargetService, container: Container, hooks: Sequence[ExecCreate]
-    ) -> None:
-        """Run commands in a container, one after the other.
-
-        Raises Conflict for the first that fails, with the last 16 KiB of its output.
-        """
-        for hook in hooks:
-            request = replace(hook, AttachStdout=True, AttachStderr=True)
-            exec_id = await self.execs.create(container.id, request)
-            session = await self.execs.start(exec_id, ExecStart())
-            assert session is not None  # it is attached
-            frames = Demultiplexer()
-            output = b""
-            async with aclosing(session):
-                while data := await session.read():
-                    output += b"".join(payload for _, payload in frames.feed(data))
-                    output = output[-_MAX_HOOK_OUTPUT_BYTES:]
-            if status := await self.execs.wait(exec_id):
-                text = output.decode(errors="replace").strip()
-                raise Conflict(f"{service.Name} hook exited with status {status}\n{text}".rstrip())
+            await self.remover.remove(container.id, force=True, volumes=volumes)
 
 
 async def _stream(content: bytes) -> AsyncIterator[bytes]:

@@ -21,8 +21,13 @@ from sampan.engine.deploys.outcome import ReplicaStatus, finalize_entry, settle_
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.updates.history.changes import format_job_name, is_unsettled, list_touched
 from sampan.engine.updates.history.histories import ProjectHistories
+from sampan.engine.updates.history.installed import (
+    list_modified,
+    map_expected,
+    map_installed,
+)
 from sampan.engine.updates.outcomes import is_failure_of
-from sampan.engine.updates.project import get_service
+from sampan.engine.updates.project import get_service, list_awaited
 from sampan.errors import Conflict, Unsupported
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
@@ -148,6 +153,8 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         }
         services = {*map(get_service, self.list_members(intent.key)), *map(format_job_name, jobs)}
 
+        installed = self._map_installed_after(run) if run.is_complete else None
+
         def finalize(entry: ProjectChange) -> ProjectChange:
             if entry.Id != intent.entry.Id:
                 return settle_earlier(run, entry, services) if run.is_complete else entry
@@ -158,7 +165,9 @@ class ChangeJournal(ContainerOperation, kw_only=True):
             ]
             images = {name: entry.JobImages.get(name, job.ImageId) for name, job in jobs.items()}
             images |= {job.Name: jobs[job.Name].ImageId for job in changed if job.Name in jobs}
-            entry = replace(entry, Jobs=changed, JobImages=images, EndedNs=gotime.now_ns())
+            entry = replace(
+                entry, Jobs=changed, JobImages=images, Installed=installed, EndedNs=gotime.now_ns()
+            )
             return finalize_entry(run, entry, replicas)
 
         await pass_point(StoppingPoint.CHANGE_SAVING)
@@ -169,6 +178,28 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         )
         await pass_point(StoppingPoint.CHANGE_SAVED)
         self.histories.prune_orphaned([intent.key])
+
+    def _map_installed_after(self, run: ChangeRun) -> dict[str, list[str]]:
+        """Return the versions of a new release. Services outside its target keep their record."""
+        key = run.intent.key
+        members = self.list_members(key)
+        expected = map_expected(
+            _ensure_entry(self.histories.list_entries(key), run.intent), members
+        )
+        desired = {service.Name for service in run.target.Services}
+        # A service that has no container and is not in the target is no longer part of the project.
+        others = set(map(get_service, members)) - desired
+        others |= {name for member in members for name in list_awaited(member.explicit_labels)}
+        retained = {name: keys for name, keys in expected.items() if name in others}
+        return retained | map_installed(
+            member for member in members if get_service(member) in desired
+        )
+
+    def adopts_modified(self, run: ChangeRun) -> bool:
+        """Return whether the target includes a service that an unrecorded command has changed."""
+        key = run.intent.key
+        modified = list_modified(self.histories.list_entries(key), self.list_members(key))
+        return any(service.Name in modified for service in run.target.Services)
 
     async def record_delivered(self, key: str, identifier: str) -> None:
         """Record that a client has the result of a rollback, so the next rollback reverses it.

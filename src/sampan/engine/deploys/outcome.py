@@ -59,16 +59,24 @@ def finalize_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> 
         Replaced=[old for old in entry.Replaced if old.Id not in ids],
         Removed=[old for old in entry.Removed if old.Id not in ids],
         Added=[service for service in entry.Added if service in existing],
+        NewContainers={
+            name: service for name, service in entry.NewContainers.items() if name in replicas
+        },
+        MigratedNs=progress.migrated_ns,
         HasMigrated=any(_has_migrated(run, service, replicas) for service in run.target.Services),
         Rollback=entry.Rollback and replace(entry.Rollback, HasRestoredData=has_restored_data),
     )
+    desired = {service.Name for service in run.target.Services}
+    orphans = [old for old in entry.Removed if get_service(old) not in desired]
     if run.is_complete:
-        return entry
+        # A rollback of a release keeps the scale. Any failure was an interruption, and was retried.
+        failures = [replace(failure, IsProblem=False) for failure in entry.Failed]
+        return replace(entry, Removed=orphans, NewContainers={}, Failed=failures)
     reason = progress.cancel_reason or next(iter(progress.failures.values()), "")
     reason = reason.partition("\n")[0].removesuffix("; its last log lines:")
     planned = run.intent.entry
     members = {*(entry.Members or ()), *map(get_service, planned.Removed)}
-    members -= {*planned.Added} - {*entry.Added} | set(map(get_service, entry.Removed))
+    members -= {*planned.Added} - {*entry.Added} | set(map(get_service, orphans))
     return replace(
         entry,
         State=ChangeState.CANCELLED if progress.cancel else ChangeState.FAILED,
@@ -93,7 +101,7 @@ def _has_migrated(run: ChangeRun, service: TargetService, replicas: Replicas) ->
     attempts = run.progress.attempts
     if StepKind.PRE_START.make_id(service.Name) in attempts:
         return True
-    if not (service.IsMigration and service.has_new):
+    if not run.intent.is_new_migration(service):
         return False
     has_started = any(_has_new_started(member, replicas) for member in service.Containers)
     return has_started or StepKind.START.make_id(service.Name) in attempts
@@ -161,11 +169,14 @@ def _list_unstarted(run: ChangeRun, replicas: Replicas) -> list[str]:
 def _explain_irreversibility(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> str:
     """Return why the old version may not work on the data any more, or "".
 
-    The reasons are a migration or hook that has run, a new version that started without overlapping
-    the old one, and an added service that started while another was removed.
+    The reasons are a migration or hook that has run, a replaced network or volume, a new version
+    that started without overlapping the old one, and an added service that started while another
+    was removed.
     """
     if entry.HasMigrated:
         return "a migration or a pre_start hook has run"
+    if StepKind.REPLACE_RESOURCES in run.progress.done:
+        return "a network or a volume was replaced"
     units = map_units(run.target)
     has_added = False
     for service in run.target.Services:
@@ -178,8 +189,11 @@ def _explain_irreversibility(run: ChangeRun, entry: ProjectChange, replicas: Rep
                 return (
                     f"the new version of {service.Name} has not run side by side with the old one"
                 )
-    if has_added and entry.Removed:
-        return f"a new service may have taken over the data of {get_service(entry.Removed[0])}"
+    orphans = set(map(get_service, entry.Removed)) - {
+        service.Name for service in run.target.Services if service.Containers
+    }
+    if has_added and orphans:
+        return f"a new service may have taken over the data of {min(orphans)}"
     return ""
 
 
@@ -214,7 +228,7 @@ def needs_rollback(run: ChangeRun, changes: Sequence[ProjectChange]) -> bool:
 
     Returns False if the change was cancelled in a mode that declines a rollback.
     """
-    is_declined = run.progress.cancel in {CancelMode.YIELD, CancelMode.ABORT}
+    is_declined = run.progress.cancel in {CancelMode.YIELD, CancelMode.DISCARD, CancelMode.ABORT}
     is_partial = bool(list_partially_applied(_list_since_release(changes)))
     return run.target.IsAtomic and is_partial and not is_declined
 

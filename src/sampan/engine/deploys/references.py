@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.wire.containers import HostSettings
+from sampan.wire.containers import CreateRequest, HostSettings, NetworkingRequest
 from sampan.wire.projects.deploys import DeployTarget, TargetAction, TargetService
 
 NAMESPACE_MODES = ("NetworkMode", "PidMode", "IpcMode")
@@ -33,6 +33,25 @@ def rewrite_shared(host: HostSettings, rewrite: Callable[[str], str]) -> HostSet
         sources = [source.partition(":") for source in host.VolumesFrom]
         changes["VolumesFrom"] = [rewrite(name) + colon + mode for name, colon, mode in sources]
     return replace(host, **changes)
+
+
+def drop_future_references(config: CreateRequest, target: DeployTarget) -> CreateRequest:
+    """Return a request that can be checked before the containers that it refers to exist.
+
+    If it refers to one, all namespace modes, `VolumesFrom`, links and endpoints are cleared.
+    """
+    host = config.HostConfig
+    names = list_shared(host) | {link.partition(":")[0] for link in host.Links or ()}
+    if target.Networks:  # a fixed address may be in a subnet that doesn't exist yet
+        config = replace(config, NetworkingConfig=NetworkingRequest())
+    if names.isdisjoint(
+        member.Name
+        for member in target.containers
+        if member.Action in {TargetAction.CREATE, TargetAction.RECREATE}
+    ):
+        return config
+    host = replace(host, NetworkMode="", PidMode="", IpcMode="", VolumesFrom=None, Links=None)
+    return replace(config, HostConfig=host, NetworkingConfig=NetworkingRequest())
 
 
 def list_owners(target: DeployTarget, service: TargetService) -> set[str]:

@@ -13,16 +13,15 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import get_namespace_owner, is_reconnecting
 from sampan.engine.deploys.containers import get_template
 from sampan.engine.deploys.journal import ChangeJournal
-from sampan.engine.deploys.model import CancelMode
+from sampan.engine.deploys.model import CancelMode, ChangeCancelled
 from sampan.engine.deploys.throttle import ReplacementThrottle
 from sampan.engine.deploys.units import SharingUnit
 from sampan.engine.updates.readiness import UpdateCancelled
-from sampan.errors import Conflict, SampanError
-from sampan.wire.execs import ExecCreate
+from sampan.engine.updates.replacer import Replacer
+from sampan.errors import SampanError
 from sampan.wire.projects.deploys import TargetAction, TargetContainer
 
 RECONNECT_TIMEOUT_S = 120.0  # for a container whose network namespace owner has just been replaced
-HOOK_TIMEOUT_S = 300.0
 _STAGE_TEXTS = {
     "started": "Waiting",
     "waiting": "Waiting",
@@ -33,13 +32,20 @@ _STAGE_TEXTS = {
 
 class ServiceReplacement:
     def __init__(
-        self, unit: SharingUnit, journal: ChangeJournal, throttle: ReplacementThrottle
+        self,
+        unit: SharingUnit,
+        replacer: Replacer,
+        journal: ChangeJournal,
+        throttle: ReplacementThrottle,
     ) -> None:
         self._unit = unit
         self._run = unit.run
         self._service = unit.owner
         self._containers = unit.containers
         self._registry = unit.containers.registry
+        self._conditions = unit.conditions
+        self._hooks = unit.hooks
+        self._replacer = replacer
         self._journal = journal
         self._throttle = throttle
         self._members = unit.owner.list_containers_with(TargetAction.REPLACE)
@@ -55,20 +61,22 @@ class ServiceReplacement:
         await self.recover()
         for member in self._members:
             if retirement:  # only one replica at a time has two containers
-                await asyncio.wait([retirement])
+                async with self._run.interruptible():
+                    await asyncio.wait([retirement])
             if self._containers.find_old(member):
                 async with AsyncExitStack() as stack:
                     if self._run.intent.digest:
-                        await stack.enter_async_context(self._throttle.acquire(member.Id))
+                        async with self._run.interruptible():
+                            await stack.enter_async_context(self._throttle.acquire(member.Id))
                     retirement = await self._replace(member)
             new = self._containers.get_installed(member)
             if not new.state.started_ns and self._run.progress.cancel is not CancelMode.ABORT:
                 # The old container wasn't running, so the update didn't start the new one.
                 await self._containers.start(new)
-                await self._run_hooks(new, self._service.Hooks.PostStart)
+                await self._hooks.run(self._run, new, self._service.Hooks.PostStart)
                 await self._unit.stop_old()
                 await self._unit.start_new(new)
-                await self._containers.replacer.await_first_ready(new.id)
+                await self._conditions.await_ready(self._run, new)
         await self._unit.finish_or_undo()
 
     async def recover(self) -> None:
@@ -138,7 +146,10 @@ class ServiceReplacement:
         switched = asyncio.Future[None]()
 
         async def on_stage(stage: str, container: Container, detail: str) -> None:
-            await self._handle_stage(member, stage, container, detail)
+            try:
+                await self._handle_stage(member, stage, container, detail)
+            except ChangeCancelled as error:
+                raise UpdateCancelled(error.message) from error
             if stage == "switched" and not switched.done():
                 switched.set_result(None)
 
@@ -156,7 +167,7 @@ class ServiceReplacement:
             try:
                 with run.reporting(member.Name, "Replacing", "Replaced"):
                     request = self._containers.resolve_request(run, template)
-                    await self._containers.replacer.replace(old.id, request, options)
+                    await self._replacer.replace(old.id, request, options)
             except Exception as error:  # noqa: BLE001 - the step raises it
                 if switched.done():
                     run.warn(f"the old container of {member.Name} was not removed: {error}")
@@ -182,7 +193,7 @@ class ServiceReplacement:
         """Report a stage of an update, and do its work: copy files, run hooks, switch sharers.
 
         Saves a stop-first order in the progress. A failed `pre_stop` hook or a killed old container
-        is only a warning. Raises UpdateCancelled if the change is aborted before the switch.
+        is only a warning. Raises UpdateCancelled if the change is ended before the switch.
         """
         run = self._run
         if text := _STAGE_TEXTS.get(stage):
@@ -197,30 +208,27 @@ class ServiceReplacement:
                     await run.save()
             case "stopping":
                 try:
-                    await self._run_hooks(container, self._service.Hooks.PreStop)
+                    await self._hooks.run(self._run, container, self._service.Hooks.PreStop)
                 except SampanError as error:
                     run.report(member.Name, "Warning", "warning", error.message)
+                if not container.replacement:  # it has not been replaced, so it can keep serving
+                    run.check_not_discarded()
                 await self._unit.stop_old()
             case "started":
-                await self._run_hooks(container, self._service.Hooks.PostStart)
+                await self._hooks.run(self._run, container, self._service.Hooks.PostStart)
                 await self._unit.start_new(container)
             case "ready":
                 await self._unit.check_new()
+            case "warning":
+                run.warn(detail)
             case "killed":
                 run.warn(_explain_kill(container))
         # `down` has listed the old container, and would not remove a new one.
-        if stage in {"created", "ready"} and run.progress.cancel is CancelMode.ABORT:
+        if stage in {"created", "ready"} and run.progress.cancel in {
+            CancelMode.ABORT,
+            CancelMode.DISCARD,
+        }:
             raise UpdateCancelled(run.progress.cancel_reason)
-
-    async def _run_hooks(self, container: Container, hooks: list[ExecCreate]) -> None:
-        """Run hooks in a container. Raises Conflict if one fails or they exceed the timeout."""
-        try:
-            async with asyncio.timeout(HOOK_TIMEOUT_S):
-                await self._containers.run_hooks(self._service, container, hooks)
-        except TimeoutError as error:
-            raise Conflict(
-                f"{self._service.Name} hook ran longer than {HOOK_TIMEOUT_S:g} s"
-            ) from error
 
 
 def _explain_kill(old: Container) -> str:

@@ -12,15 +12,19 @@ from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.deploys.journal import ChangeJournal, is_working
 from sampan.engine.deploys.outcome import list_partially_applied
-from sampan.engine.deploys.rollback_choice import drop_reverted
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates.history.changes import (
+    drop_reverted,
     find_release_before,
     format_job_name,
     get_service,
     has_effect,
     is_release,
     list_touched,
+)
+from sampan.engine.updates.history.histories import ProjectHistories
+from sampan.engine.updates.history.installed import (
+    list_modified,
 )
 from sampan.engine.updates.outcomes import get_history_name
 from sampan.engine.updates.project import list_awaited
@@ -38,6 +42,7 @@ RESTART_GRACE_NS = 300 * NANOS
 
 class ReleaseReports(ContainerOperation, kw_only=True):
     journal: ChangeJournal
+    histories: ProjectHistories
     _created_ns: int = field(default_factory=gotime.now_ns)
 
     async def list_releases(self, key: str) -> list[ReleaseView]:
@@ -46,19 +51,25 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         Each row has the changed services and jobs, the previous images, and the failures. The
         newest change that still has an effect is the active one, if it is a release.
         """
-        entries = self.journal.histories.list_entries(key)
-        described = await self.journal.histories.describe_changes(key, failed=True)
+        entries = self.histories.list_entries(key)
+        described = await self.histories.describe_changes(key, failed=True)
         replaced = {entry.Number: entry.Replaced for entry in described}
         entries = [entry for entry in entries if entry.State or entry.Number in replaced]
         effective = [
             entry for entry in drop_reverted(entries) if is_release(entry) or has_effect(entry)
         ]
+        modified = sorted(
+            list_modified(self.histories.list_entries(key), self.journal.list_members(key))
+        )
         views = []
         for entry in entries:
             previous = {get_service(old): old for old in replaced.get(entry.Number, ())}
             changed = {service: old.Differences for service, old in previous.items()}
             changed |= dict.fromkeys(entry.Created, "created")
-            changed |= dict.fromkeys(map(get_service, entry.Removed), "removed")
+            for service in map(get_service, entry.Removed):
+                changed.setdefault(
+                    service, "scaled down" if service in (entry.Members or ()) else "removed"
+                )
             changed |= {format_job_name(job.Name): _describe_job(job, entry) for job in entry.Jobs}
             if entry.Rollback and entry.Rollback.HasRestoredData:
                 for service in entry.Rollback.DataChanges:
@@ -83,6 +94,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
                     if entry.State is not ChangeState.DONE  # else it was retried after a crash
                 },
                 Error=entry.Error,
+                Modified=modified if effective and entry is effective[-1] else [],
             )
             views.append(view)
         return views
@@ -94,8 +106,8 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         Projects with an automatic rollback in progress are skipped.
         """
         problems = []
-        for key in self.journal.histories.list_keys():
-            entries = self.journal.histories.list_entries(key)
+        for key in self.histories.list_keys():
+            entries = self.histories.list_entries(key)
             running = [entry for entry in entries if entry.State is ChangeState.RUNNING]
             if any(entry.Rollback and entry.Rollback.IsAutomatic for entry in running):
                 continue
@@ -111,7 +123,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         if partial_changes := self._list_unresolved(key):
             problem = self._describe_problem(key, partial_changes)
             return f"{problem.detail}: {problem.command}".removesuffix(": ")
-        for entry in list_partially_applied(self.journal.histories.list_entries(key)[-1:]):
+        for entry in list_partially_applied(self.histories.list_entries(key)[-1:]):
             if entry.State is ChangeState.CANCELLED and not entry.Rollback:
                 return (
                     f"all containers of change {entry.Number} are in place: confirm it with "
@@ -124,7 +136,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
 
         Returns [] for a first deploy, and for a container without a project.
         """
-        partial_changes = list_partially_applied(self.journal.histories.list_entries(key))
+        partial_changes = list_partially_applied(self.histories.list_entries(key))
         is_unresolved = any(
             self._list_outdated(entry) or self._list_unstarted(entry) for entry in partial_changes
         )
@@ -156,7 +168,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         It names the changed, unchanged and not ready services, and any migration. Except for a
         rollback, it has the `compose rollback` command, with `--to` and `--with-data` as needed.
         """
-        entries = self.journal.histories.list_entries(key)
+        entries = self.histories.list_entries(key)
         last = partial_changes[-1]
         release = find_release_before(entries, partial_changes[0].Number)
         members = self.journal.list_members(key)
@@ -182,7 +194,10 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         )
         args = ["sampan", "compose", "-p", key, "rollback"]
         if last.Rollback:
-            parts.append("finish it with the same rollback, or deploy with `sampan compose up -d`")
+            advice = "repeat the rollback"
+            if has_snapshots and not last.Rollback.HasRestoredData:
+                advice += " (with --with-data if the data was migrated)"
+            parts.append(f"{advice}, or deploy with `sampan compose up -d`")
             return ProblemFinding(
                 f"rollback of {key}", "did not finish", "; ".join(parts), "", affected
             )
@@ -192,12 +207,13 @@ class ReleaseReports(ContainerOperation, kw_only=True):
             args.append("--with-data")
         elif has_migrated:
             parts.append("only a backup has the earlier data")
+        previous = f"release {release}" if release else "the previous release"
         if repository := partial_changes[0].Repository:
-            parts.append(f"publish a fixed image, or return to release {release}")
+            parts.append(f"publish a fixed image, or return to {previous}")
             subject = f"release of {repository} in {key}"
             summary = "was left half installed"
         else:
-            parts.append(f"finish with `sampan compose up -d`, or return to release {release}")
+            parts.append(f"finish with `sampan compose up -d`, or return to {previous}")
             subject = f"deploy of {key}"
             summary = "did not finish"
         return ProblemFinding(subject, summary, "; ".join(parts), join_command(args), affected)
@@ -209,11 +225,9 @@ class ReleaseReports(ContainerOperation, kw_only=True):
         stopped them and no change has ended since.
         """
         members = self.journal.list_members(key)
-        stopped, since_ns = await self.journal.histories.find_left_stopped(key, members)
+        stopped, since_ns = await self.histories.find_left_stopped(key, members)
         is_recent = since_ns > max(self._created_ns, gotime.now_ns() - RESTART_GRACE_NS)
-        has_finished = any(
-            entry.EndedNs > since_ns for entry in self.journal.histories.list_entries(key)
-        )
+        has_finished = any(entry.EndedNs > since_ns for entry in self.histories.list_entries(key))
         if (
             not stopped
             or (is_recent and not has_finished)

@@ -8,7 +8,7 @@ not stored, and a cancellation interrupts it.
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 from sampan.engine.deploys.model import CancelMode, ChangeCancelled, ChangeIntent, ChangeProgress
 from sampan.engine.deploys.steps import (
@@ -19,6 +19,7 @@ from sampan.engine.deploys.steps import (
     plan_steps,
 )
 from sampan.errors import Conflict, Internal, SampanError, SystemFailed, Unavailable
+from sampan.lib.go import gotime
 from sampan.wire.projects.deploys import ChangeDriver, ChangeEvent, TargetService
 
 log = logging.getLogger(__name__)
@@ -47,6 +48,8 @@ class ChangeRun:
         self.drain_tasks: list[asyncio.Task[None]] = []  # old containers that drain and stop
         self.client_done = asyncio.Event()  # the client that runs the steps finished or left
         self.finished = asyncio.Event()  # the result is stored, and the next change may begin
+        self.hook_containers: list[str] = []  # the IDs of the containers in which a hook runs
+        self._interruptible: set[asyncio.Timeout] = set()
         self._save = save
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.events: list[ChangeEvent] = []
@@ -56,6 +59,10 @@ class ChangeRun:
 
     def get_service(self, name: str) -> TargetService:
         return next(service for service in self.target.Services if service.Name == name)
+
+    @property
+    def migrations(self) -> list[str]:
+        return [service.Name for service in self.target.Services if service.IsMigration]
 
     @property
     def is_complete(self) -> bool:
@@ -129,6 +136,11 @@ class ChangeRun:
         if attempts >= MAX_ATTEMPTS:
             raise Conflict(f'the engine stopped {attempts} times during the step "{step.id}"')
         self.progress.attempts[step.id] = attempts + 1
+        is_migration = step.kind is StepKind.START and self.intent.is_new_migration(
+            self.get_service(step.service)
+        )
+        if is_migration or step.kind is StepKind.PRE_START:
+            self.progress.migrated_ns = self.progress.migrated_ns or gotime.now_ns()
         await self.save()
 
     def is_repeated(self, step: DeployStep) -> bool:
@@ -145,6 +157,31 @@ class ChangeRun:
         if self.progress.cancel is CancelMode.ABORT:
             raise ChangeCancelled(self.progress.cancel_reason)
 
+    @property
+    def is_discarded(self) -> bool:
+        return self.progress.cancel is CancelMode.DISCARD
+
+    def check_not_discarded(self) -> None:
+        """Raise ChangeCancelled after `rollback --now`, until the change has ended."""
+        if self.is_discarded and not self.has_ended:
+            raise ChangeCancelled(self.progress.cancel_reason)
+
+    @asynccontextmanager
+    async def interruptible(self) -> AsyncIterator[None]:
+        """Let `rollback --now` interrupt the block, which then raises ChangeCancelled."""
+        self.check_not_discarded()
+        scope = asyncio.timeout(None)
+        try:
+            async with scope:
+                self._interruptible.add(scope)
+                yield
+        except TimeoutError as error:
+            if not scope.expired():
+                raise
+            raise ChangeCancelled(self.progress.cancel_reason) from error
+        finally:
+            self._interruptible.discard(scope)
+
     def record_failure(self, name: str, error: SampanError) -> None:
         """Record a failure under `name`, in memory only."""
         self.progress.failures[name] = error.message
@@ -156,10 +193,13 @@ class ChangeRun:
     async def cancel(self, mode: CancelMode, reason: str) -> None:
         """Prevent further steps, interrupt the steps that only wait, and set `client_done`.
 
-        The cancellation applies even if it can't be stored. An abort is never downgraded. Does
-        nothing if the change is already cancelled in this mode.
+        The cancellation applies even if it can't be stored. It never replaces a stronger one, but
+        DISCARD interrupts the `interruptible` blocks in any case.
         """
-        if self.progress.cancel in {mode, CancelMode.ABORT}:
+        while mode is CancelMode.DISCARD and self._interruptible:
+            self._interruptible.pop().reschedule(0)
+        strength = list(CancelMode).index
+        if strength(mode) <= strength(self.progress.cancel):
             return
         self.progress.cancel = mode
         self.progress.cancel_reason = reason

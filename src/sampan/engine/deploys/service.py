@@ -20,16 +20,20 @@ from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.deploys.actions import StepActions
 from sampan.engine.deploys.admission import ChangeAdmission
-from sampan.engine.deploys.containers import wait_until
+from sampan.engine.deploys.containers import ChangeContainers, wait_until
+from sampan.engine.deploys.data import ChangeData
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.model import CancelMode, ChangeIntent, ChangeProgress, ProjectChanged
 from sampan.engine.deploys.outcome import explain_rollback_risk, needs_rollback
 from sampan.engine.deploys.reports import ReleaseReports
-from sampan.engine.deploys.rollback import RollbackPlanner
-from sampan.engine.deploys.rollback_choice import find_undelivered
+from sampan.engine.deploys.rollbacks.choice import find_undelivered
+from sampan.engine.deploys.rollbacks.planner import RollbackPlanner
 from sampan.engine.deploys.runner import ChangeRun
+from sampan.engine.deploys.running import RunningChanges, describe_running
 from sampan.engine.findings import ProblemFinding
+from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.history.changes import find_release_before, has_effect
+from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.project import get_service
 from sampan.engine.updates.retention import map_rollback_images
 from sampan.errors import Conflict, SampanError, SystemFailed
@@ -41,12 +45,14 @@ from sampan.wire.projects.deploys import (
     ChangeDriver,
     DeployRequest,
     DeployTarget,
+    DiscardResult,
     ProjectHead,
     RollbackPreview,
     RollbackRequest,
     RunningChangeView,
 )
 from sampan.wire.projects.replacement import ROLLBACK, ChangeState
+from sampan.wire.recorder.records import Advice
 
 log = logging.getLogger(__name__)
 
@@ -54,11 +60,18 @@ CLIENT_LOST = "the client disconnected"
 
 
 class DeployService(ContainerOperation, kw_only=True):
+    """Owns the running changes. A project is locked while its key is in `_runs` or `_admitting`."""
+
     journal: ChangeJournal
     admission: ChangeAdmission
     actions: StepActions
     rollbacks: RollbackPlanner
     reports: ReleaseReports
+    containers: ChangeContainers
+    data: ChangeData
+    data_rollback: DataRollback
+    histories: ProjectHistories
+    running: RunningChanges
     _runs: dict[str, ChangeRun] = field(default_factory=dict)  # by history key
     _admitting: set[str] = field(default_factory=set)
 
@@ -70,7 +83,7 @@ class DeployService(ContainerOperation, kw_only=True):
         self.live.stop_request_observers.append(self._cancel_for_stop)
         for run in await self.journal.load():
             run.is_resumed = True
-            self.actions.prepare_resumption(run)
+            self.data.prepare_resumption(run)
             if run.intent.driver is ChangeDriver.CLIENT:
                 await run.cancel(CancelMode.YIELD, "the engine stopped")
             self._launch(run)
@@ -115,7 +128,7 @@ class DeployService(ContainerOperation, kw_only=True):
 
     def _get_last_number(self, key: str) -> int:
         """Return the number of the project's last history entry, or 0 if it has none."""
-        entries = self.journal.histories.list_entries(key)
+        entries = self.histories.list_entries(key)
         return entries[-1].Number if entries else 0
 
     async def list_problems(self, *, is_automatic: bool) -> list[ProblemFinding]:
@@ -123,12 +136,18 @@ class DeployService(ContainerOperation, kw_only=True):
         await wait_until(lambda: not any(run.has_ended for run in self._runs.values()))
         return await self.reports.list_problems(is_automatic=is_automatic)
 
+    async def list_outages(self) -> list[ProblemFinding]:
+        return list(filter(None, map(self.running.find_outage, self._runs.values())))
+
+    async def list_advice(self) -> list[Advice]:
+        return [describe_running(run) for run in self._runs.values() if not run.has_ended]
+
     def map_image_ages(self) -> dict[str, int]:
         """Map the images that prunes must keep to their age in releases.
 
         Besides the rollback images, those of running changes are included, with age 0.
         """
-        ages = map_rollback_images(self.journal.histories)
+        ages = map_rollback_images(self.histories)
         for run in list(self._runs.values()):
             hooks = [hook for service in run.target.Services for hook in service.Hooks.PreStart]
             for member in [*run.target.containers, *hooks]:
@@ -186,17 +205,28 @@ class DeployService(ContainerOperation, kw_only=True):
             run.warn(warning)
         return run
 
+    async def prepare_client_steps(self, run: ChangeRun) -> None:
+        """Await the drains that a client's `stop` would cut short, and take the snapshots."""
+        outgoing = [member.Id for member in run.target.containers if member.is_new and member.Id]
+        for container in filter(None, map(self.registry.find, outgoing + run.target.Removals)):
+            await self.containers.await_predecessors(run, container)
+        await self.data.take_snapshots(run)
+
     async def record_change(self, key: str, request: DeployRequest) -> None:
         """Add a finished change that replaced nothing to the history, if it makes a new release.
 
-        That includes a change that repairs a failure. Nothing is added while another change runs.
+        That includes a change that repairs a failure, or accepts what an unrecorded command did.
+        Nothing is added while another change runs.
         """
         intent, _ = await self.admission.admit(key, request)
         progress = ChangeProgress(failures={"client": request.Error} if request.Error else {})
         run = ChangeRun(intent, progress, self.journal.save)
         has_new_job = any(job.Name not in intent.entry.JobImages for job in request.Target.Jobs)
         is_new = intent.entry.Versions or has_effect(intent.entry) or has_new_job
-        if key not in self._runs and (is_new or (run.is_complete and self.journal.is_repair(run))):
+        is_accepted = run.is_complete and (
+            self.journal.is_repair(run) or self.journal.adopts_modified(run)
+        )
+        if key not in self._runs and (is_new or is_accepted):
             await self.journal.record_result(run)
 
     async def preview_rollback(self, key: str, request: RollbackRequest) -> RollbackPreview:
@@ -207,18 +237,17 @@ class DeployService(ContainerOperation, kw_only=True):
         """
         self.rollbacks.check_no_running_migration(key)
         self.check_idle(key)
-        if undelivered := find_undelivered(self.journal.histories.list_entries(key), request):
+        if undelivered := find_undelivered(self.histories.list_entries(key), request):
             summary = (
                 f"The previous rollback (change {undelivered.Number}) finished after its client "
                 "disconnected. Nothing was changed now."
             )
             return RollbackPreview(Summary=summary, Undelivered=undelivered.Id)
-        self.actions.data.check_no_update(key)
+        self.data_rollback.check_no_update(key)
         plan = await self.rollbacks.plan(key, request)
         if plan.data is None:
             return plan.preview
-        dry_run = replace(self.actions.resolve_container_ids(plan.data), DryRun=True)
-        return replace(plan.preview, Data=await self.actions.data.roll_back(key, dry_run))
+        return replace(plan.preview, Data=await self.data.preview_restore(key, plan.data))
 
     async def roll_back(self, key: str, request: RollbackRequest) -> ChangeRun:
         """Store and begin the rollback that `preview_rollback` has described.
@@ -286,12 +315,29 @@ class DeployService(ContainerOperation, kw_only=True):
                     await self._follow_rollback(run, rollback)
                 if not run.is_complete:
                     run.summary += self.reports.describe_state(key)
+                    run.summary += await self._advise_on_data(run)
                 run.finished.set()
                 await asyncio.gather(*run.drain_tasks)
+                _report_rolled_back(run, rollback or run)
         finally:
             if self._runs.get(key) is run:
                 del self._runs[key]
             run.close()
+
+    async def _advise_on_data(self, run: ChangeRun) -> str:
+        """After a failed rollback, return a line that advises `--with-data` if that is possible."""
+        key = run.intent.key
+        if not run.intent.entry.Rollback or run.intent.data or run.progress.cancel or key[0] == "/":
+            return ""
+        try:
+            preview = await self.preview_rollback(key, RollbackRequest(WithData=True))
+        except (SampanError, OSError):
+            return ""
+        command = f"sampan compose -p {key} rollback --with-data"
+        advice = (
+            f"\nIf the previous version can't use the current data, restore that too: {command}"
+        )
+        return advice if preview.Data.Snapshots else ""
 
     async def _run_steps(self, run: ChangeRun) -> None:
         """Ensure the history entry; then run the steps, or wait for the client that runs them.
@@ -322,7 +368,7 @@ class DeployService(ContainerOperation, kw_only=True):
         project's first deploy is never rolled back.
         """
         key = run.intent.key
-        entries = self.journal.histories.list_entries(key)
+        entries = self.histories.list_entries(key)
         if run.intent.entry.IsFirst or not needs_rollback(run, entries):
             return None
         hooks = {service.Name: service.Hooks for service in run.target.Services}
@@ -341,7 +387,7 @@ class DeployService(ContainerOperation, kw_only=True):
         """Relay an automatic rollback's events to `run`, and put its result in `run.summary`."""
         key = run.intent.key
         number = run.intent.entry.Number
-        release = find_release_before(self.journal.histories.list_entries(key), number)
+        release = find_release_before(self.histories.list_entries(key), number)
         run.warn(f"release {number} did not finish: rolling back to release {release}")
         async for event in rollback.follow():
             run.publish(event)
@@ -366,10 +412,19 @@ class DeployService(ContainerOperation, kw_only=True):
         if for_rollback and run.intent.driver is ChangeDriver.CLIENT:
             return  # its client would continue, so the rollback waits until the client finishes
         if for_rollback:
-            self.rollbacks.check_no_running_migration(key)
+            self.rollbacks.check_no_running_migration(key, run.migrations)
             await run.cancel(CancelMode.YIELD, "a rollback was requested")
         else:
             await run.cancel(CancelMode.INTERRUPT, "the user interrupted it")
+
+    async def discard(self, key: str, *, force: bool) -> DiscardResult:
+        """End the project's change at once, and wait until its updates have been undone."""
+        await wait_until(lambda: key not in self._admitting)
+        run = self._runs.get(key)
+        result = await self.running.discard(key, run, force=force)
+        if result.Number and run is None:  # a client can wait only for a stored change
+            await wait_until(lambda: not self.data_rollback.find_update(key))
+        return result
 
     async def finish(self, key: str, identifier: str, error: str) -> str:
         """Accept the result of a client-driven change, and wait until the change has finished.
@@ -400,3 +455,14 @@ class DeployService(ContainerOperation, kw_only=True):
         if run.intent.driver is ChangeDriver.ENGINE:  # else its own client stops containers
             await run.cancel(CancelMode.ABORT, f"{container.name} was stopped or removed")
             await run.await_starts()
+
+
+def _report_rolled_back(run: ChangeRun, rollback: ChangeRun) -> None:
+    """If `rollback` is a complete rollback, publish its containers' last events to `run`."""
+    record = rollback.intent.entry.Rollback
+    # The followers of an automatic rollback get these events from the change that failed.
+    if record and rollback.is_complete and not (record.IsAutomatic and run is rollback):
+        for service in rollback.target.Services:
+            for member in service.Containers:
+                if member.is_new and not service.IsMigration:
+                    run.report(member.Name, "Rolled back", "done")

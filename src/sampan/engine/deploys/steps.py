@@ -1,9 +1,10 @@
 """Turn a target into steps, and decide which steps can run next. Pure.
 
-    snapshot or restore data -> remove conflicting containers -> stop dependents -> create
+    snapshot or restore data -> remove conflicting containers -> rename
+      -> replace networks and volumes -> stop dependents -> create
       -> for each service, dependencies first:
-           await dependencies -> pre_start -> start -> post_start -> replace -> restart
-      -> verify -> switch jobs -> remove orphans
+           await dependencies -> pre_start -> start -> post_start -> replace -> scale up -> restart
+      -> verify -> switch jobs -> remove orphans and surplus replicas
 
 After a failure, the only steps that run are those that restart a service which the change has
 stopped, unless an automatic rollback will restart it. After a cancellation, no step begins.
@@ -23,7 +24,8 @@ from sampan.engine.deploys.references import (
     list_owners,
     map_units,
 )
-from sampan.wire.projects.deploys import TargetAction, TargetService
+from sampan.engine.updates.history.changes import get_service
+from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
 
 MAX_ATTEMPTS = 3
 STARTED_ACTIONS = (
@@ -38,6 +40,8 @@ class StepKind(StrEnum):
     SNAPSHOT = "snapshot"
     RESTORE_DATA = "restore-data"
     REMOVE_CONFLICTS = "remove-conflicts"
+    RENAME = "rename"
+    REPLACE_RESOURCES = "replace-resources"
     STOP = "stop"
     CREATE = "create"
     AWAIT = "await"
@@ -45,6 +49,7 @@ class StepKind(StrEnum):
     START = "start"
     POST_START = "post_start"
     REPLACE = "replace"
+    SCALE_UP = "scale-up"
     RESTART = "restart"
     DRAIN = "drain"
     CHECK = "check"
@@ -74,6 +79,14 @@ class DeployStep(Struct, frozen=True):
     @property
     def id(self) -> str:
         return self.kind.make_id(self.service)
+
+
+def list_started(service: TargetService) -> list[TargetContainer]:
+    """Return the containers that a service's START step starts."""
+    extra = service.extra_replicas
+    return [
+        member for member in service.list_containers_with(*STARTED_ACTIONS) if member not in extra
+    ]
 
 
 def plan_steps(intent: ChangeIntent) -> dict[str, DeployStep]:
@@ -113,14 +126,18 @@ def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
     """Return whether an automatic rollback will follow, provided that nothing new starts.
 
     That requires `can_roll_back`, and that no irreversible step was attempted: a removal of
-    conflicts, a `pre_start` hook, the start of a recreated service or a new migration, or a
-    stop-first update that was not undone.
+    orphans, the replacement of a network or volume, a `pre_start` hook, the start of a recreated
+    service or a new migration, or a stop-first update that was not undone.
     """
-    irreversible = {StepKind.REMOVE_CONFLICTS.value}
+    irreversible = {StepKind.REPLACE_RESOURCES.value}
+    remaining = {service.Name for service in intent.target.Services if service.Containers}
+    surplus = {old.Id for old in intent.entry.Removed if get_service(old) in remaining}
+    if not surplus.issuperset(intent.early_removals):
+        irreversible.add(StepKind.REMOVE_CONFLICTS.value)
     for service in intent.target.Services:
         irreversible.add(StepKind.PRE_START.make_id(service.Name))
         if service.list_containers_with(TargetAction.RECREATE) or (
-            service.IsMigration and service.has_new
+            intent.is_new_migration(service)
         ):
             irreversible.add(StepKind.START.make_id(service.Name))
         replacement = StepKind.REPLACE.make_id(service.Name)
@@ -161,6 +178,10 @@ class _StepPlanner:
             self._preparation |= self._add(StepKind.SNAPSHOT)
         if self._intent.early_removals:
             self._preparation |= self._add(StepKind.REMOVE_CONFLICTS)
+        if self._intent.renames:
+            self._preparation |= self._add(StepKind.RENAME)
+        if self._intent.replaces_resources:
+            self._preparation |= self._add(StepKind.REPLACE_RESOURCES)
         self._plan_creations()
         for service in target.Services:
             self._plan_service(service.Name)
@@ -184,9 +205,12 @@ class _StepPlanner:
 
         Unknown prerequisites are ignored. The step also needs all preparation steps.
         """
-        is_update = kind in {StepKind.REPLACE, StepKind.RESTART, StepKind.DRAIN} or (
-            kind is StepKind.PRE_START and self._is_replaced(service)
-        )
+        is_update = kind in {
+            StepKind.REPLACE,
+            StepKind.SCALE_UP,
+            StepKind.RESTART,
+            StepKind.DRAIN,
+        } or (kind is StepKind.PRE_START and self._is_replaced(service))
         step = DeployStep(
             kind,
             service,
@@ -256,6 +280,8 @@ class _StepPlanner:
         steps |= self._plan_start(service, steps)
         if self._is_replaced(name):
             steps |= self._add(StepKind.REPLACE, name, needs=steps)
+        if service.extra_replicas:
+            steps |= self._add(StepKind.SCALE_UP, name, needs=steps)
         if service.list_containers_with(TargetAction.RESTART):
             steps |= self._add(StepKind.RESTART, name, needs=steps)
         self._final_steps[name] = steps
@@ -269,11 +295,13 @@ class _StepPlanner:
         """
         name = service.Name
         is_rollback = self._intent.entry.Rollback is not None
-        if not service.list_containers_with(*STARTED_ACTIONS) or (
-            is_rollback and service.IsMigration
-        ):
+        if not list_started(service) or (is_rollback and service.IsMigration):
             return set()
-        repairs = {StepKind.RESTORE_DATA.value, StepKind.STOP.make_id(name)}
+        repairs = {
+            StepKind.RESTORE_DATA.value,
+            StepKind.REPLACE_RESOURCES.value,
+            StepKind.STOP.make_id(name),
+        }
         if service.list_containers_with(TargetAction.RECREATE) and not service.IsMigration:
             repairs.add(StepKind.CREATE.make_id(name))
         steps = self._add(StepKind.START, name, needs=needs, repairs=repairs)

@@ -17,10 +17,14 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.deploys.conditions import HEALTHY, ChangeConditions
 from sampan.engine.deploys.containers import ChangeContainers, get_template
+from sampan.engine.deploys.hooks import ChangeHooks
 from sampan.engine.deploys.model import CancelMode
 from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.updates.undo import format_log_lines
+from sampan.engine.readiness.excerpts import FailureExcerpts, format_log_lines
+from sampan.engine.updates.readiness import (
+    ReadinessWatch,
+)
 from sampan.errors import Conflict, SampanError
 from sampan.lib.ids import shorten_id
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
@@ -36,6 +40,9 @@ class SharingUnit(Struct, frozen=True):
     containers: ChangeContainers
     conditions: ChangeConditions
     renamer: Renamer
+    hooks: ChangeHooks
+    watch: ReadinessWatch
+    excerpts: FailureExcerpts
 
     def list_sharers(self) -> list[tuple[TargetService, TargetContainer]]:
         """Return each container that is replaced with the owner, together with its service."""
@@ -86,7 +93,7 @@ class SharingUnit(Struct, frozen=True):
             await containers.copy_files(new, template)
             with self.run.reporting(member.Name, "Starting", "Started"):
                 await containers.start(new)
-                await containers.run_hooks(service, new, service.Hooks.PostStart)
+                await self.hooks.run(self.run, new, service.Hooks.PostStart)
             new_ids[member.Name] = new.id
             started[service.Name] = new
 
@@ -97,8 +104,10 @@ class SharingUnit(Struct, frozen=True):
         """
         for _, member in self.list_sharers():
             new = self.containers.registry.get(self._make_temp_name(member))
-            if reason := await self._explain_unready(member, new):
-                lines = await self.conditions.update_undo.read_last_lines(new)
+            async with self.run.interruptible():
+                reason = await self._explain_unready(member, new)
+            if reason:
+                lines = await self.excerpts.read_last_lines(new)
                 self.run.report(
                     member.Name, "Error", "error", f"it {reason}{format_log_lines(lines)}"
                 )
@@ -110,7 +119,7 @@ class SharingUnit(Struct, frozen=True):
         An exit with status 0 counts as ready, unless the member's action is REPLACE.
         """
         try:
-            await self.containers.replacer.watch.await_ready(container, max_restarts=MAX_RESTARTS)
+            await self.watch.await_ready(container, max_restarts=MAX_RESTARTS)
         except Conflict as error:
             state = self.containers.registry.get(container.id).state
             if state.running or state.exit_code or member.Action is TargetAction.REPLACE:
@@ -137,8 +146,7 @@ class SharingUnit(Struct, frozen=True):
         for _, member in reversed(self.list_sharers()):
             if new := self._find_new(member):
                 with suppress(SampanError, OSError):  # the owner's undo must follow in any case
-                    await self.containers.stop(self.run, new)
-                    await self.containers.remove(new)
+                    await self.containers.withdraw(self.run, new)
 
     async def finish_or_undo(self) -> None:
         """Finish or undo the replacement of the sharers, according to the owner. Idempotent.

@@ -30,6 +30,23 @@ async def upgrade_histories(journal: ChangeJournal, unfinished: Documents) -> No
     for name, body in await journal.workers.run(unfinished.list_all):
         await _mark_update_failed(journal, msgspec.json.decode(body, type=_UnfinishedRelease))
         await journal.workers.run(unfinished.remove, name)
+    for project in {container.project for container in journal.registry.list()} - {""}:
+        await _record_job_images(journal, project)
+
+
+async def _record_job_images(journal: ChangeJournal, project: str) -> None:
+    """Record the images of a project's jobs if no change has, before a build moves their tags."""
+    if any(entry.Id or entry.JobImages for entry in journal.histories.list_entries(project)):
+        return
+    images = {name: job.ImageId for name, job in (await journal.jobs.load_current(project)).items()}
+
+    def record(entries: list[ProjectChange]) -> list[ProjectChange]:
+        # Release 0, the state before the first recorded change, is never listed.
+        *earlier, last = entries or [ProjectChange(Number=0, Time=0, Command="", Replaced=[])]
+        return [*earlier, replace(last, JobImages=images)]
+
+    if images:
+        await journal.histories.edit(project, record, best_effort=True)
 
 
 async def _mark_update_failed(journal: ChangeJournal, release: _UnfinishedRelease) -> None:

@@ -9,12 +9,11 @@ from msgspec import Struct
 
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import HEALTH_HEALTHY, ROLE_RETIRED, ROLE_STOP_FIRST, Container
+from sampan.engine.containers.update_policy import read_policy
 from sampan.engine.domains.upstreams import MAX_WAIT_S, UpstreamPool
-from sampan.engine.readiness.check import list_listening_ports
-from sampan.engine.updates.policy import read_policy
 from sampan.errors import InvalidArgument
 from sampan.lib.units import NANOS
-from sampan.linux.net.listeners import list_tcp_listeners
+from sampan.linux.net.listeners import list_listening_ports, list_tcp_listeners
 from sampan.network.model import HOST
 
 _RESTART_GAP_S = 2.0  # from the stop of a `restart` to its start

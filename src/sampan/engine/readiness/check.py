@@ -11,6 +11,7 @@ HTTP is sent only to the ports of domains, from inside the container's network n
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from enum import StrEnum
+from http import HTTPStatus
 from urllib.parse import urljoin, urlsplit
 
 from msgspec import Struct
@@ -29,8 +30,11 @@ from sampan.linux.net.listeners import ListeningSocket, list_tcp_listeners
 
 _BASELINE_ATTEMPTS = 3  # one failed request must not disable the comparison
 _BASELINE_RETRY_DELAY_S = 0.5
-_MAX_REDIRECTS = 3
+_MAX_REDIRECTS = 10  # a longer chain counts as a loop
 _STARTING_STATUSES = frozenset({0, 502, 503, 504})  # 0: no response
+# Compared with a previous version that answered 2xx:
+_MISCONFIGURED_STATUSES = frozenset({400, 404, 421})
+_LOGIN_STATUSES = frozenset({401, 403})
 
 
 class ReadinessState(StrEnum):
@@ -54,6 +58,7 @@ class Readiness(Struct, frozen=True):
     state: ReadinessState
     evidence: ReadinessEvidence
     detail: str
+    is_worse: bool = False  # the previous version answered 2xx, and this one does not
 
     @property
     def is_ready(self) -> bool:
@@ -77,33 +82,32 @@ class ReadinessRequirements(Struct, frozen=True, kw_only=True):
     needs_listener: bool = False  # and on any port at all
     domain_ports: Mapping[int, str] = {}  # it must listen on these, for the named domains
     probes: Sequence[CheckedRoute] = ()  # see `select_probes`
-
-
-def list_listening_ports(pid: int) -> frozenset[int]:
-    """Return the TCP ports on which others can reach a process's network namespace. Blocks."""
-    listeners = list_tcp_listeners(pid)
-    return frozenset(listener.port for listener in listeners if not listener.is_loopback)
+    successful_sites: Collection[str] = ()  # the previous version answered these with 2xx
 
 
 async def probe_baseline(
     address: ProbeAddress, routes: Sequence[CheckedRoute], workers: Workers
-) -> frozenset[str]:
-    """Return the sites (`CheckedRoute.site`) whose probes the old container passes.
+) -> dict[str, int]:
+    """Return the status of each site (`CheckedRoute.site`) whose probe the old container passes.
 
     An error status gets up to three attempts; a missing response gets one.
     """
 
-    async def passes(route: CheckedRoute) -> bool:
+    async def probe(route: CheckedRoute) -> SiteProbeResult:
         for _ in range(_BASELINE_ATTEMPTS):
             response = await _probe(address, route, workers)
             if _is_accepted(route, response) or not response.status:
                 break
             await asyncio.sleep(_BASELINE_RETRY_DELAY_S)
-        return _is_accepted(route, response)
+        return response
 
     probes = select_probes(routes, baseline=[route.site for route in routes])
-    results = await asyncio.gather(*map(passes, probes))
-    return frozenset(route.site for route, passed in zip(probes, results, strict=True) if passed)
+    responses = await asyncio.gather(*map(probe, probes))
+    return {
+        route.site: response.status
+        for route, response in zip(probes, responses, strict=True)
+        if _is_accepted(route, response)
+    }
 
 
 def select_probes(routes: Sequence[CheckedRoute], baseline: Collection[str]) -> list[CheckedRoute]:
@@ -126,14 +130,19 @@ async def check_readiness(
 ) -> Readiness:
     """Check a running container's ports, health status and HTTP responses, in this order.
 
-    Returns the first result that is not ready, or else the last result.
+    Returns the first result that is not ready, or else the first worse one, or else the last.
     """
     listeners = await workers.run(list_tcp_listeners, target.pid)
     result = evaluate_listeners(target, requirements, listeners)
     for route in requirements.probes:
         if not result.is_ready:
             break
-        result = evaluate_response(route, await _probe(target.address, route, workers))
+        response = await _probe(target.address, route, workers)
+        current = evaluate_response(route, response)
+        if route.site in requirements.successful_sites and not route.check_path:
+            current = compare_with_success(route, response, is_healthy=bool(target.health))
+        if not (result.is_worse and current.is_ready):
+            result = current
     return result
 
 
@@ -186,6 +195,28 @@ def evaluate_response(route: CheckedRoute, response: SiteProbeResult) -> Readine
     return Readiness(state, ReadinessEvidence.HTTP, f"fails {check} ({response.describe(path)})")
 
 
+def compare_with_success(
+    route: CheckedRoute, response: SiteProbeResult, *, is_healthy: bool
+) -> Readiness:
+    """Evaluate the response of a site whose previous version answered 2xx. Pure.
+
+    401 and 403 may be a new login, so they pass. So does 404 if a health check passes.
+    """
+    result = evaluate_response(route, response)
+    if response.status in _LOGIN_STATUSES or (
+        is_healthy and response.status == HTTPStatus.NOT_FOUND
+    ):
+        return replace(result, is_worse=True)
+    if resolve_redirect(route, response.final_path or route.root_path, response.location):
+        answer = f"GET {route.root_path} redirects in a loop"
+    elif response.status in _MISCONFIGURED_STATUSES:
+        answer = response.describe(route.root_path)
+    else:
+        return result
+    detail = f"fails the probe of {route.name} ({answer})"
+    return Readiness(ReadinessState.FAILING, ReadinessEvidence.HTTP, detail, is_worse=True)
+
+
 def _describe_missing_port(requirements: ReadinessRequirements, reachable: set[int]) -> str:
     """Return the first unmet port requirement: "port 80", "port 80 or 443", "any port", or ""."""
     if missing := requirements.ports - reachable:
@@ -205,28 +236,32 @@ def _is_accepted(route: CheckedRoute, response: SiteProbeResult) -> bool:
 
 
 async def _probe(address: ProbeAddress, route: CheckedRoute, workers: Workers) -> SiteProbeResult:
-    """Probe the route's configured path, or its front page with up to three in-site redirects.
+    """Probe the route's configured path, or its front page with its in-site redirects.
 
-    Many front pages only redirect to a login page, which says little about the application.
+    Many front pages only redirect to a login page, which says little about the application. The
+    result is an in-site redirect only if the redirects loop.
     """
     path = route.check_path or route.root_path
     response = await probe_address(address, route, path, RESPONSE_TIMEOUT_S, workers)
+    visited = {path}
     for _ in range(0 if route.check_path else _MAX_REDIRECTS):
         path = resolve_redirect(route, path, response.location)
-        if not path:
+        if not path or path in visited:
             break
+        visited.add(path)
         response = await probe_address(address, route, path, RESPONSE_TIMEOUT_S, workers)
         response = replace(response, final_path=path)
     return response
 
 
 def resolve_redirect(route: CheckedRoute, path: str, location: str) -> str:
-    """Return the other path of the same route to which `path` redirects, or "". Pure."""
+    """Return the path of the same route to which `path` redirects, or "". Pure."""
+    if not location:
+        return ""
     try:
         target = urlsplit(urljoin(f"https://{route.name}{path}", location))
     except ValueError:
         return ""
     if target.hostname != route.name or not target.path.startswith(route.root_path):
         return ""
-    next_path = f"{target.path}?{target.query}" if target.query else target.path
-    return "" if next_path == path else next_path
+    return f"{target.path}?{target.query}" if target.query else target.path

@@ -17,7 +17,7 @@ from sampan.engine.updates import outcomes
 from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.retention import list_last_snapshots
 from sampan.volumes.mount_sources import DataLocation
-from sampan.wire.projects.replacement import DataOutcome, DataResult
+from sampan.wire.projects.replacement import ChangeState, DataOutcome, DataResult
 from sampan.wire.recorder.commands import join_command
 
 SWEEP_INTERVAL_S = 3600.0
@@ -28,6 +28,7 @@ class UnresolvedData(Struct, frozen=True):
 
     outcomes: Sequence[DataOutcome] = ()
     number: int = 0
+    is_retried: bool = False  # a restart interrupted the update, and its change is resuming
 
 
 class ChangedData(ContainerOperation, kw_only=True):
@@ -44,11 +45,12 @@ class ChangedData(ContainerOperation, kw_only=True):
                 if failure.IsProblem and outcomes.is_failure_of(failure, container):
                     sources = await self.claims.users.list_writable_sources([container])
                     sources += await self.claims.users.list_writable_sources(
-                        self.histories.data.list_dependencies([container])
+                        self.histories.data.list_dependencies([container], [change])
                     )
                     unresolved = outcomes.list_unresolved(failure.Data)
                     remaining = await self.workers.run(self._filter_unresolved, unresolved, sources)
-                    return UnresolvedData(remaining, change.Number)
+                    is_retried = failure.IsInterrupted and change.State is ChangeState.RUNNING
+                    return UnresolvedData(remaining, change.Number, is_retried)
         return UnresolvedData()
 
     def _filter_unresolved(
@@ -72,7 +74,7 @@ class ChangedData(ContainerOperation, kw_only=True):
         for container in self.registry.list() if failed_keys else ():
             if container.history_key in failed_keys and container.kind.is_updated:
                 unresolved = await self.find_unresolved(container)
-                if unresolved.outcomes:
+                if unresolved.outcomes and not unresolved.is_retried:
                     problems[container.service] = await self._describe(container, unresolved)
         return list(problems.values())
 

@@ -39,7 +39,9 @@ from sampan.engine.containers.io import injected
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, ROLE_REVERTED, Container
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.updates.policy import ReplacePolicy, read_policy
+from sampan.engine.containers.update_policy import ReplacePolicy, read_policy
+from sampan.engine.updates.history.changes import COMPOSE_COMMAND
+from sampan.engine.updates.project import get_service, list_dependencies, parse_dependencies
 from sampan.engine.updates.readiness import UpdateCancelled, check_not_cancelled
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotModified, SampanError
@@ -50,7 +52,6 @@ from sampan.wire.projects.replacement import AUTO_UPDATE
 
 IDLE_TIMEOUT_S = 30.0  # without a Compose call about the project
 MAX_WAIT_S = 1800.0  # limited, because backups wait for an update
-HISTORY_COMMAND = "docker compose up"  # the command that the history shows
 _POLL_INTERVAL_S = 0.2
 _REPLICA_LABELS = tuple(COMPOSE_PREFIX + key for key in ("project", "service", "container-number"))
 
@@ -192,12 +193,14 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
             if update.step <= ComposeStep.RENAMED
         ]
         snapshot_ids = [old.id] if _read_policy(request).snapshot == "true" else []
+        needed = [*list_dependencies(old), *parse_dependencies(request.Labels or {})]
         await self.replacer.histories.record_change(
             old.project,
-            HISTORY_COMMAND,
+            COMPOSE_COMMAND,
             [old.id],
             snapshot_ids,
             joining=siblings[-1] if siblings else "",
+            dependencies={get_service(old): sorted({entry.service for entry in needed})},
         )
 
     async def _run(self, update: WaitingUpdate) -> None:

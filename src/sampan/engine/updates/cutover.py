@@ -4,7 +4,8 @@ The commit of both records is the commit point of a replacement. The kernel is c
 changed back if the commit fails; after a kill the next daemon writes all rules from the records.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 
 from msgspec.structs import replace
@@ -66,6 +67,29 @@ class ContainerCutover(ContainerOperation, kw_only=True):
                 raise
         self._publish_withheld_events(successor)
         return successor
+
+    @contextmanager
+    def withhold(self, identifier: ContainerId) -> Iterator[None]:
+        """Give a container that starts in this block no aliases and no ports until `admit`."""
+        self.networking.withheld_ids.add(identifier)
+        try:
+            yield
+        finally:
+            self.networking.withheld_ids.discard(identifier)
+
+    async def admit(self, identifier: ContainerId) -> None:
+        """Give a withheld container its aliases and ports, and with those its domains."""
+        async with self.registry.lock_with_timeout(identifier):
+            self.networking.withheld_ids.discard(identifier)
+            new = self.registry.get(identifier)
+            if not (new.state.pid and new.sandbox):
+                return
+            endpoints = _plan_successor_endpoints(replace(new, networks={}), new)
+            await self.networking.service.transfer("", new.id, endpoints, ())
+            ports = await self.networking.publish_ports(new, new.networks)
+            await self.registry.update(
+                new.id, partial(_promote, name=new.name, endpoints=endpoints, ports=ports)
+            )
 
     async def _switch(
         self, source: Container, target: Container, endpoints: EndpointsById

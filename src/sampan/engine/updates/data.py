@@ -6,17 +6,19 @@ and the dependencies' data get one too, for `rollback --with-data` (data_rollbac
 """
 
 import logging
-from collections.abc import Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from pathlib import Path
 
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import map_dependencies
-from sampan.engine.updates.policy import read_policy
+from sampan.engine.containers.update_policy import read_policy
+from sampan.engine.updates.project import ProjectReplicas, get_service
 from sampan.errors import Conflict, NotFound, SystemFailed
 from sampan.lib.go import gotime
+from sampan.lib.ids import shorten_id
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.store.trees.tree_copy import Progress
@@ -25,11 +27,16 @@ from sampan.volumes.location_snapshots import LocationSnapshots, SnapshotBlocker
 from sampan.volumes.mount_sources import DataLocation
 from sampan.volumes.store import VolumeStore
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
+from sampan.wire.projects.replacement import ProjectChange
 
 log = logging.getLogger(__name__)
 
 QuiesceContext = AbstractAsyncContextManager[object]  # no container writes inside this context
 CopyStep = Callable[[LocationSnapshots, Path, Progress], None]
+
+
+def _ignore_progress(_size_bytes: int) -> None:
+    return
 
 
 class UpdateData(ContainerOperation, kw_only=True):
@@ -38,21 +45,42 @@ class UpdateData(ContainerOperation, kw_only=True):
     def get_snapshots(self, source: DataLocation) -> LocationSnapshots:
         return LocationSnapshots(self.store, source)
 
-    def list_dependencies(self, containers: Sequence[Container]) -> list[Container]:
-        """Return the containers' transitive dependencies, nearest first, without the containers."""
-        dependencies = map_dependencies(self.registry.list_all(), self.registry.find)
+    def list_dependencies(
+        self, containers: Sequence[Container], changes: Iterable[ProjectChange] = ()
+    ) -> list[Container]:
+        """Return the containers' transitive dependencies, without the containers.
+
+        Labels know only one version's `depends_on`; `changes` add the other version's. The
+        containers may be planned ones.
+        """
+        dependencies = map_dependencies(
+            [*self.registry.list_all(), *containers], self.registry.find
+        )
+        for change in changes:
+            for container in containers:
+                replicas = ProjectReplicas(container.project, self.registry.list())
+                for service in change.DataDependencies.get(get_service(container), ()):
+                    dependencies[container.id].update(
+                        other.id for other in replicas.list_service(service)
+                    )
         reached = [container.id for container in containers]
         for identifier in reached:
             reached += dependencies.get(identifier, set()).difference(reached)
         return list(map(self.registry.get, reached[len(containers) :]))
 
-    async def has_changed(self, container: Container, span_s: float) -> bool:
+    async def has_changed(self, container: Container, span_s: float, *, has_contact: bool) -> bool:
         """Return whether a container's or its dependencies' data changed in the last `span_s`.
 
+        Unless it `has_contact` with other containers, only dependencies that share its data count.
         A location whose check fails or takes longer than `span_s` counts as unchanged.
         """
         since_ns = gotime.now_ns() - int(span_s * NANOS)
-        members = [container, *self.list_dependencies([container])]
+        members = [container]
+        members += [
+            dependency
+            for dependency in self.list_dependencies([container])
+            if has_contact or await self.claims.users.has_shared_data(container, dependency)
+        ]
         for source in await self.claims.users.list_writable_sources(members):
             if await self.is_written_since(source, since_ns, timeout_s=span_s):
                 return True
@@ -140,13 +168,32 @@ class UpdateData(ContainerOperation, kw_only=True):
             is_required=setting == "true",
         )
 
-    async def snapshot_all(self, containers: Sequence[Container], name: str) -> None:
+    async def snapshot_stopped(self, old: Container, change: ProjectChange) -> None:
+        """Snapshot the data that only a stopped container writes, including its last save."""
+        name = f"{change.Snapshot}-{shorten_id(old.id)}"
+        sources = [
+            source
+            for source, reason in (await self.plan(old, "true", own_ids=[old.id])).items()
+            if not reason
+            and not await self.workers.run(self.get_snapshots(source).stored.find, name)
+        ]
+        await self._take_snapshots(
+            sources, name, nullcontext(), _ignore_progress, is_required=False
+        )
+
+    async def snapshot_all(
+        self,
+        containers: Sequence[Container],
+        change: ProjectChange,
+        progress: Progress = _ignore_progress,
+    ) -> None:
         """Take consistent snapshots of the containers' and their dependencies' data.
 
         Writers are paused for the final pass. Data that is ineligible, or already has a snapshot
-        with this name, is skipped. Raises Conflict if disk space is short or a copy fails.
+        of this change, is skipped. Raises Conflict if disk space is short or a copy fails.
         """
-        members = [*containers, *self.list_dependencies(containers)]
+        name = change.Snapshot
+        members = [*containers, *self.list_dependencies(containers, [change])]
         sources = []
         for source in await self.claims.users.list_writable_sources(members):
             if await self.workers.run(self.get_snapshots(source).stored.find, name):
@@ -162,7 +209,7 @@ class UpdateData(ContainerOperation, kw_only=True):
             if not counterpart.state.started_ns:
                 unstarted_ids |= {counterpart.id, counterpart.replacement_state.other}
         quiesced = self.claims.freeze_writers_checked(sources, ignored_updates=unstarted_ids)
-        await self._take_snapshots(sources, name, quiesced, _ignore_progress, is_required=True)
+        await self._take_snapshots(sources, name, quiesced, progress, is_required=True)
 
     async def _take_snapshots(
         self,
@@ -210,7 +257,3 @@ class UpdateData(ContainerOperation, kw_only=True):
             await self.workers.run(expire_snapshots, self.store, retained)
         except (OSError, NotFound) as error:
             log.warning(fields("update.snapshots_not_expired", why=error))
-
-
-def _ignore_progress(_size_bytes: int) -> None:
-    return

@@ -1,12 +1,9 @@
 """`rollback --with-data`: restore services' and their dependencies' data from before a change.
 
-Each volume or bind mount is restored from the change's snapshot, or else from the last user
-snapshot before the change. If a failed update named snapshots, only the change's own are used, so
-that the printed command does only what it promised. After a crash the step is repeated, and the
-content replaced by the first attempt is retained.
+snapshot_choice.py selects the snapshots. After a crash the step is repeated, and the content
+replaced by the first attempt is retained.
 """
 
-import re
 import time
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
@@ -20,41 +17,45 @@ from sampan.engine.containers.kinds import PROJECT_LABEL
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import group_in_stop_order
+from sampan.engine.containers.run.start import ContainerStarter
+from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.spec.mounts import check_mounted_files
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.outcomes import can_revert, is_failure_of
+from sampan.engine.updates.history.histories import ProjectHistories
+from sampan.engine.updates.outcomes import map_volume_titles
 from sampan.engine.updates.project import ProjectReplicas
-from sampan.engine.updates.replacer import Replacer
+from sampan.engine.updates.readiness import NO_BASELINE, ReadinessWatch
+from sampan.engine.updates.requirements import ServingBaseline
+from sampan.engine.updates.snapshot_choice import (
+    AlreadyReverted,
+    SnapshotChooser,
+    SnapshotSelection,
+)
 from sampan.engine.volume_copies import CopyState, VolumeCopier
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.volumes.location_snapshots import LocationReplaced
-from sampan.volumes.mount_sources import DataLocation
-from sampan.volumes.snapshots import VolumeSnapshot, make_replaced_name
+from sampan.volumes.snapshots import make_replaced_name
+from sampan.wire.projects.commands import format_discard_command
 from sampan.wire.projects.replacement import (
-    DataResult,
     DataRollbackRequest,
     DataRollbackResult,
-    ProjectChange,
 )
 
 BACKUP_WAIT_TIMEOUT_S = 900.0
 REPLACEMENT_START_TIMEOUT_S = 30.0  # for the client to replace the stopped containers
-_SNAPSHOT_HINT = "with `x-sampan.update.snapshot: true`, each update takes one"
-
-SnapshotSelection = Mapping[DataLocation, VolumeSnapshot]
-
-
-class _AlreadyReverted(Conflict):
-    """Restoring the snapshots again would discard later writes."""
 
 
 class DataRollback(ContainerOperation, kw_only=True):
     data: UpdateData
     copier: VolumeCopier
-    replacer: Replacer
+    chooser: SnapshotChooser
+    histories: ProjectHistories
+    starter: ContainerStarter
+    stopper: Stopper
+    watch: ReadinessWatch
 
     async def roll_back(
         self, project: str, request: DataRollbackRequest, *, is_retry: bool = False
@@ -68,13 +69,16 @@ class DataRollback(ContainerOperation, kw_only=True):
         """
         targets = list(map(self.registry.get, request.Changes))
         self.check_no_update(project)
-        members = [*targets, *self.data.list_dependencies(targets)]
+        entries = self.histories.list_entries(project)
+        changes = [entry for entry in entries if entry.Number in request.Changes.values()]
+        members = [*targets, *self.data.list_dependencies(targets, changes)]
         try:
-            snapshots_by_location = await self._select_snapshots(project, targets, request)
-        except _AlreadyReverted:
+            snapshots_by_location = await self.chooser.select(project, targets, request)
+        except AlreadyReverted:
             if is_retry:
                 return DataRollbackResult(Snapshots={})
             raise
+        latest_age = await self._find_latest_age(project, targets, request, snapshots_by_location)
         replicas = ProjectReplicas(project, self.registry.list())
         # If no service is replaced, include the data's other users, so that the command printed for
         # a problem works without preparation.
@@ -104,7 +108,27 @@ class DataRollback(ContainerOperation, kw_only=True):
         if not request.DryRun:
             restore = self._restore_holding_requests(snapshots_by_location, users, project, request)
             await self.background.run_to_completion(restore, what=f"return the data of {project}")
-        return await self._make_result(project, members, snapshots_by_location)
+        result = await self._make_result(project, members, snapshots_by_location)
+        return replace(result, LatestAge=latest_age)
+
+    async def _find_latest_age(
+        self,
+        project: str,
+        targets: Sequence[Container],
+        request: DataRollbackRequest,
+        selected: SnapshotSelection,
+    ) -> int | None:
+        """Return the age in seconds of the last attempt's snapshots, unless they are `selected`."""
+        try:
+            latest = await self.chooser.select(project, targets, replace(request, IsLatest=True))
+        except NotFound:
+            return None
+        newer = [
+            snapshot.taken_ns
+            for location, snapshot in latest.items()
+            if location in selected and snapshot.taken_ns > selected[location].taken_ns
+        ]
+        return (gotime.now_ns() - min(newer)) // NANOS if newer else None
 
     async def _check_restorable(
         self,
@@ -154,6 +178,9 @@ class DataRollback(ContainerOperation, kw_only=True):
         return DataRollbackResult(
             Snapshots=names | dict.fromkeys(unrelated, ""),
             Unrelated=unrelated,
+            Titles=map_volume_titles(
+                other for other in self.registry.list() if other.history_key == project
+            ),
             Ages={
                 location.name: (gotime.now_ns() - snapshot.taken_ns) // NANOS
                 for location, snapshot in snapshots_by_location.items()
@@ -169,138 +196,20 @@ class DataRollback(ContainerOperation, kw_only=True):
                 names.update(mount.name for mount in container.mounts if mount.type == "volume")
         return names
 
+    def find_update(self, project: str) -> Container | None:
+        """Return a container of the project that is being updated, unless it only drains."""
+        for container in filter(None, map(self.registry.find, self.claims.users.list_updating())):
+            if container.history_key == project and not self.histories.is_replaced(container.id):
+                return container
+        return None
+
     def check_no_update(self, project: str) -> None:
-        """Raise Conflict if a container of the project is being updated, unless it only drains.
-
-        The update would install its own version after the rollback.
-        """
-        for identifier in self.claims.users.list_updating():
-            container = self.registry.find(identifier)
-            is_draining = self.replacer.histories.is_replaced(identifier)
-            if container and container.history_key == project and not is_draining:
-                name = container.display_name
-                raise Conflict(f"container {name} is being updated: try again afterwards")
-
-    # --- snapshot choice --------------------------------------------------------------------------
-
-    async def _select_snapshots(
-        self, project: str, targets: Sequence[Container], request: DataRollbackRequest
-    ) -> SnapshotSelection:
-        """Choose a snapshot for each location that has one, preferring the earliest change.
-
-        Volumes come first. With `request.IsExact`, every location needs that change's own snapshot.
-        Raises NotFound if required snapshots are missing, and _AlreadyReverted.
-        """
-        if request.IsExact:
-            return await self._select_exact_snapshots(
-                project, targets, min(request.Changes.values())
+        """Raise Conflict during an update, which would install its version after the rollback."""
+        if container := self.find_update(project):
+            raise Conflict(
+                f"container {container.display_name} is being updated: try again afterwards",
+                hint=container.project and f"if it hangs: {format_discard_command(project)}",
             )
-        attempts = {}
-        named_snapshots: dict[str, str] = {}
-        for container in targets:
-            number = request.Changes[container.id]
-            attempts[container.id] = await self.replacer.histories.list_attempts(project, number)
-            change = attempts[container.id][-1]
-            # A second restore would lose later writes.
-            if not request.Replaced and _is_already_reverted(container, change):
-                raise _AlreadyReverted(f"the data of {container.service} was already reverted")
-            if container.id not in request.Replaced:
-                named_snapshots |= _map_named_snapshots(container, change)
-        candidates: list[tuple[DataLocation, VolumeSnapshot]] = []
-        for container in targets:
-            is_replaced = container.id in request.Replaced
-            snapshots_by_location = await self._select_for_container(
-                container, attempts[container.id], named_snapshots, is_replaced=is_replaced
-            )
-            candidates += snapshots_by_location.items()
-        if not candidates:
-            raise NotFound("found no snapshot from before the change", hint=_SNAPSHOT_HINT)
-        candidates.sort(key=lambda pair: (pair[1].is_manual, pair[1].taken_ns))
-        best = {location.path: (location, snapshot) for location, snapshot in reversed(candidates)}
-        return dict(sorted(best.values(), key=lambda pair: not pair[0].is_volume))
-
-    async def _select_exact_snapshots(
-        self, project: str, targets: Sequence[Container], number: int
-    ) -> SnapshotSelection:
-        """Return one change's snapshots of all the data. Raises NotFound if any is missing."""
-        entries = self.replacer.histories.list_entries(project)
-        change = next(entry for entry in entries if entry.Number == number)
-        # The snapshot of a single container is taken after the migration.
-        pattern = re.escape(change.Snapshot) + ("" if change.HasMigrated else "(-.*)?")
-        snapshots_by_location = {}
-        locations = await self.claims.users.list_writable_sources(
-            [*targets, *self.data.list_dependencies(targets)]
-        )
-        for location in sorted(locations, key=lambda location: not location.is_volume):
-            stored = self.data.get_snapshots(location).stored
-            snapshot = await self.workers.run(stored.find_first, pattern)
-            if snapshot is None:
-                message = f"{location.name} has no snapshot from the end of that release"
-                raise NotFound(message, hint="roll back without --with-data, or restore a backup")
-            snapshots_by_location[location] = snapshot
-        return snapshots_by_location
-
-    async def _select_for_container(
-        self,
-        container: Container,
-        attempts: Sequence[ProjectChange],
-        named_snapshots: Mapping[str, str],
-        *,
-        is_replaced: bool,
-    ) -> SnapshotSelection:
-        """Return the snapshots for a container's and its dependencies' locations.
-
-        `named_snapshots` maps locations to the snapshots that a failed update has printed. If it is
-        empty, an earlier manual snapshot is the fallback, and NotFound is raised for a named volume
-        without a snapshot: a replaced container's, or a dependency's if no dependency has one.
-        """
-        own_locations = await self.claims.users.list_writable_sources([container])
-        needed_locations = await self.claims.users.list_writable_sources(
-            self.data.list_dependencies([container])
-        )
-        has_named = bool(named_snapshots)
-        migrated = await self._list_migrated(container)
-        change_pattern = "|".join(re.escape(attempt.Snapshot) for attempt in attempts)
-        snapshots_by_location = {}
-        for location in [*own_locations, *needed_locations]:
-            stored = self.data.get_snapshots(location).stored
-            # A migration service writes before the snapshot that is taken at the container's stop.
-            # The snapshot of a dependency's own update has nothing to do with a printed command.
-            is_exact = (
-                has_named
-                or location in migrated
-                or (location in own_locations and location in needed_locations)
-            )
-            pattern = change_pattern if is_exact else f"({change_pattern})(-.*)?"
-            if location.name in named_snapshots:
-                pattern = re.escape(named_snapshots[location.name])
-            snapshot = await self.workers.run(stored.find_first, pattern)
-            if snapshot is None and not has_named:
-                snapshot = await self.workers.run(stored.find_manual_before, attempts[0].Time)
-            if snapshot:
-                snapshots_by_location[location] = snapshot
-        if is_replaced and not has_named:
-            await self._reject_named_volumes(
-                [location for location in own_locations if location not in snapshots_by_location]
-            )
-        if not has_named and snapshots_by_location.keys().isdisjoint(needed_locations):
-            await self._reject_named_volumes(needed_locations)
-        return snapshots_by_location
-
-    async def _list_migrated(self, container: Container) -> list[DataLocation]:
-        """Return the locations that the migrations among a container's dependencies mount."""
-        replicas = ProjectReplicas(container.project, self.registry.list())
-        migrations = list(filter(replicas.is_awaited, self.data.list_dependencies([container])))
-        return await self.claims.users.list_writable_sources(migrations)
-
-    async def _reject_named_volumes(self, unsaved: Sequence[DataLocation]) -> None:
-        """Raise NotFound if any of the locations without a snapshot is a named volume."""
-        for location in unsaved:
-            if location.is_volume:
-                volume = await self.copier.volumes.get_settled(location.name)
-                if not volume.anonymous:
-                    message = f"volume {location.name} has no snapshot from before the change"
-                    raise NotFound(message, hint=_SNAPSHOT_HINT)
 
     # --- restoring --------------------------------------------------------------------------------
 
@@ -342,6 +251,7 @@ class DataRollback(ContainerOperation, kw_only=True):
         marks the data as restored. Raises Conflict if a user then fails to start.
         """
         users = [user for group in group_in_stop_order(users, self.registry.find) for user in group]
+        baselines = await self._observe_retained(users, request)
         claim = partial(
             self.claims.claim_exclusive,
             purpose="rolled back",
@@ -355,7 +265,7 @@ class DataRollback(ContainerOperation, kw_only=True):
                 await self._record_stopping(project, users, request)
                 for user in users:
                     with suppress(NotModified):
-                        await self.replacer.stopper.stop(user.id)
+                        await self.stopper.stop(user.id)
                         restarts.push_async_callback(self._start, user)
                 await self.claims.check_no_host_writers(snapshots_by_location)
                 await pass_point(StoppingPoint.REVERTING)
@@ -366,13 +276,22 @@ class DataRollback(ContainerOperation, kw_only=True):
         replicas = ProjectReplicas(project, self.registry.list())
         # Migrations must not run again.
         long_running = [user for user in retained if not replicas.is_awaited(user)]
-        failures = await self._start_all(long_running, target_ids=request.Changes)
+        failures = await self._start_all(long_running, baselines, target_ids=request.Changes)
         targets = [user for user in users if user.id in request.Changes]
-        await self.replacer.histories.record_data_restored(
-            project, request.Changes.values(), targets
-        )
+        await self.histories.record_data_restored(project, request.Changes.values(), targets)
         if failures:
             raise Conflict(f"the data was restored, but {'; '.join(failures)}")
+
+    async def _observe_retained(
+        self, users: Sequence[Container], request: DataRollbackRequest
+    ) -> dict[str, ServingBaseline]:
+        """Return by ID what the users serve, unless they need a container that remains stopped."""
+        baselines: dict[str, ServingBaseline] = {}
+        for user in users:
+            needed = [user, *self.data.list_dependencies([user])]
+            if not any(other.id in request.Replaced and other.state.running for other in needed):
+                baselines[user.id] = await self.watch.observe(user, is_rollback=True)
+        return baselines
 
     async def _record_stopping(
         self, project: str, users: Sequence[Container], request: DataRollbackRequest
@@ -385,12 +304,13 @@ class DataRollback(ContainerOperation, kw_only=True):
             if self.registry.get(user.id).state.running and not replicas.is_awaited(user)
         ]
         if names:
-            await self.replacer.histories.record_stopped(
-                project, max(request.Changes.values()), names
-            )
+            await self.histories.record_stopped(project, max(request.Changes.values()), names)
 
     async def _start_all(
-        self, users: Sequence[Container], target_ids: Collection[str]
+        self,
+        users: Sequence[Container],
+        baselines: Mapping[str, ServingBaseline],
+        target_ids: Collection[str],
     ) -> list[str]:
         """Start the users that were stopped, also by a killed daemon; return the failures.
 
@@ -403,7 +323,9 @@ class DataRollback(ContainerOperation, kw_only=True):
                 state = self.registry.get(user.id).state
                 if state.manually_stopped or (user.id in target_ids and not state.running):
                     await self._start(user)
-                    await self.replacer.await_first_ready(user.id)
+                    await self.watch.await_first_ready(
+                        user.id, baseline=baselines.get(user.id, NO_BASELINE)
+                    )
             except SampanError as error:
                 failures.append(error.message)
         return failures
@@ -434,25 +356,4 @@ class DataRollback(ContainerOperation, kw_only=True):
     async def _start(self, container: Container) -> None:
         """Start the container; do nothing if it is already running."""
         with suppress(NotModified):  # a user has already started it
-            await self.replacer.starter.start(container.id)
-
-
-def _is_already_reverted(container: Container, change: ProjectChange) -> bool:
-    """Return whether the snapshots that the container's failed update named have been restored.
-
-    A failure that is still an open problem doesn't count.
-    """
-    failures = [failure for failure in change.Failed if is_failure_of(failure, container)]
-    return change.DataReturned and any(
-        can_revert(failure.Data) and not failure.IsProblem for failure in failures
-    )
-
-
-def _map_named_snapshots(container: Container, change: ProjectChange) -> dict[str, str]:
-    """Return, by changed location, the snapshots that a container's revertible failures named."""
-    snapshot_names: dict[str, str] = {}
-    for failure in change.Failed:
-        if is_failure_of(failure, container) and can_revert(failure.Data):
-            changed = [outcome for outcome in failure.Data if outcome.Result is DataResult.CHANGED]
-            snapshot_names |= {outcome.Place: outcome.Snapshot for outcome in changed}
-    return snapshot_names
+            await self.starter.start(container.id)

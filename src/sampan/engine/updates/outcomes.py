@@ -1,6 +1,6 @@
 """Classify and describe the state in which a failed update has left the data. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -23,18 +23,18 @@ def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
         if outcome.Result is not DataResult.DEPENDENCY
     ]
     dependency_names = [
-        describe_volume(outcome.Place)
+        outcome.Title or describe_volume(outcome.Place)
         for outcome in outcomes
         if outcome.Result is DataResult.DEPENDENCY
     ]
     if dependency_names:
-        clauses.append(f"{', '.join(dependency_names)} of its dependencies may have been changed")
+        clauses.append(f"{', '.join(dependency_names)} (a dependency's data) may have been changed")
     return "; ".join(clauses)
 
 
 def describe_outcome(outcome: DataOutcome) -> str:
     """Return a clause saying that the location was reverted, has changed or may have changed."""
-    location = describe_volume(outcome.Place)
+    location = outcome.Title or describe_volume(outcome.Place)
     match outcome.Result:
         case DataResult.REVERTED:
             detail = f" ({outcome.Why})" if outcome.Why else ""
@@ -48,6 +48,17 @@ def describe_outcome(outcome: DataOutcome) -> str:
             )
         case _:
             return f"{location} may have been changed ({outcome.Why})"
+
+
+def map_volume_titles(containers: Iterable[Container]) -> dict[str, str]:
+    """Map the containers' anonymous volumes to titles such as "the volume /data of db"."""
+    titles: dict[str, str] = {}
+    for container in containers:
+        owner = container.explicit_labels.get(SERVICE_LABEL, container.display_name)
+        for mount in container.mounts:
+            if describe_volume(mount.name) != mount.name:
+                titles.setdefault(mount.name, f"the volume {mount.destination} of {owner}")
+    return titles
 
 
 def add_served_clients_warning(outcomes: Sequence[DataOutcome]) -> list[DataOutcome]:
@@ -103,10 +114,13 @@ def get_history_name(container: Container) -> str:
 
 
 def make_version_key(container: Container) -> str:
+    return format_version_key(container.image_id, container.explicit_labels)
+
+
+def format_version_key(image_id: str, labels: Mapping[str, str] | None) -> str:
     """Return "IMAGE_ID CONFIG_HASH", which is stable when Compose recreates the same container."""
-    return (
-        f"{container.image_id} {container.explicit_labels.get(f'{COMPOSE_PREFIX}config-hash', '')}"
-    )
+    config_hash = (labels or {}).get(f"{COMPOSE_PREFIX}config-hash", "")
+    return f"{image_id} {config_hash}"
 
 
 def is_failure_of(failure: FailedUpdate, container: Container) -> bool:

@@ -3,7 +3,8 @@
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.updates.policy import read_policy
+from sampan.engine.containers.update_policy import read_policy
+from sampan.engine.updates.outcomes import map_volume_titles
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import InvalidArgument, NotFound
 from sampan.wire.containers import CreateRequest
@@ -23,20 +24,17 @@ async def preview_update(
     policy = read_policy(read_labels(request.Labels))
     if not downtime_reason:
         return UpdatePreview(Pause="", Places=[])
-    reasons = await replacer.watch.data.plan(new, policy.snapshot, own_ids=[old.id])
+    reasons = await replacer.data.plan(new, policy.snapshot, own_ids=[old.id])
     reported_binds = replacer.histories.list_reported_binds(old.history_key)
     previews = []
     for location, reason in reasons.items():
-        if (
-            reason
-            and policy.snapshot == "true"
-            and await replacer.watch.data.can_snapshot(location, new)
-        ):
+        if reason and policy.snapshot == "true" and await replacer.data.can_snapshot(location, new):
             # The change's snapshot includes shared data; `rollback --with-data` restores it.
             previews.append(MountPreview(Place=location.name))
             continue
         preview = MountPreview(
             Place=location.name,
+            Title=map_volume_titles([old]).get(location.name, ""),
             Obstacle=reason,
             IsAutomatic=not reason and (location.is_volume or policy.snapshot == "true"),
             IsNews=location.name not in reported_binds,

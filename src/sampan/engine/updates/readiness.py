@@ -1,4 +1,4 @@
-"""Watch the two containers of a replacement: is the new one ready, is the old one still in use?
+"""Wait until a new or restarted container serves as its predecessor did.
 
 engine/readiness decides what "ready" means; this module decides how long to wait for it.
 """
@@ -6,43 +6,45 @@ engine/readiness decides what "ready" means; this module decides how long to wai
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from pathlib import Path
+from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
 from sampan.engine.containers.features import Features
-from sampan.engine.containers.io.logs import ContainerLogs, LogSelection
 from sampan.engine.containers.operation import ContainerOperation
-from sampan.engine.containers.record import ROLE_UNSTARTED, Container
+from sampan.engine.containers.record import ROLE_REVERTED, ROLE_UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.health import HealthChecks
+from sampan.engine.containers.run.stop import Stopper
+from sampan.engine.containers.update_policy import choose_timeout_s, read_policy
+from sampan.engine.domains.replicas import has_listener
 from sampan.engine.readiness.check import (
     Readiness,
     ReadinessEvidence,
     ReadinessRequirements,
     ReadinessState,
     check_readiness,
-    list_listening_ports,
     probe_baseline,
 )
+from sampan.engine.readiness.excerpts import FailureExcerpts
+from sampan.engine.readiness.peers import PeerTraffic
 from sampan.engine.sites.checks import find_probe_address
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.drain import ConnectionWatch
-from sampan.engine.updates.policy import choose_timeout_s, read_policy
-from sampan.engine.updates.proxies import DomainConnections, may_have_label_proxy
 from sampan.engine.updates.requirements import (
+    ServingBaseline,
+    derive_baseline_requirements,
     derive_new_requirements,
     derive_old_requirements,
     list_baseline_routes,
     make_probe_target,
 )
-from sampan.errors import Conflict, SampanError
+from sampan.errors import Conflict
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.units import NANOS
+from sampan.linux.net.listeners import list_listening_ports
+from sampan.wire.extensions.labels import DOMAIN_CHECK
 
 POLL_INTERVAL_S = 0.1
 PROBE_INTERVAL_S = 0.5  # after a failed HTTP probe
@@ -51,6 +53,12 @@ PROGRESS_WINDOW_S = 30.0  # recent progress within this time extends the timeout
 MAX_EXTENDED_TIMEOUT_S = 900.0  # the limit for extensions; an explicit timeout is never extended
 _OUTAGE_PROBE_ATTEMPTS = 3  # for an old container that ran throughout a failed update
 _TIMEOUT_HINT = 'to wait longer, raise the update setting "timeout"'
+_WORSE_HINT = (
+    "the previous version answered with status 2xx; "
+    f'if this is intended, set the label {DOMAIN_CHECK} to another path or to "false"'
+)
+DISCARD_REASON = "`rollback --now` ended it"
+NO_BASELINE = ServingBaseline()
 
 # Receives a line about a container that isn't ready yet.
 ProgressListener = Callable[[str], Awaitable[None]]
@@ -71,6 +79,8 @@ def check_not_cancelled(new_id: ContainerId, registry: ContainerRegistry) -> Non
         replacement.is_start_first and old.state.manually_stopped and not old.state.running
     ):
         raise UpdateCancelled("the container was stopped meanwhile")
+    if replacement.is_discarded and replacement.role != ROLE_REVERTED:
+        raise UpdateCancelled(DISCARD_REASON)
     # Its successor would leave it stopped.
     if replacement.role == ROLE_UNSTARTED and old.state.running:
         raise UpdateCancelled("the container was started meanwhile")
@@ -80,7 +90,8 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
     probes: HealthChecks
     data: UpdateData
     features: Features
-    logs: ContainerLogs
+    excerpts: FailureExcerpts
+    stopper: Stopper
 
     async def await_unpaused(self, new: Container) -> None:
         """Wait while the old or the new container is paused. Raises UpdateCancelled."""
@@ -105,13 +116,46 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         """Return the container that has this one's published ports and domains: usually itself."""
         return find_network_owner(container, self.registry.find) or container
 
-    async def probe_old(self, old: Container, new: Container) -> frozenset[str]:
-        """Return the sites that `old` answers and `new` must answer too; none if `old` isn't up."""
+    async def probe_old(self, old: Container, new: Container) -> dict[str, int]:
+        """Return the status of each site that a running `old` answers and `new` must answer too."""
         if old.state.status != "running":
-            return frozenset()
+            return {}
         owner = self._get_network_owner(old)
         routes = list_baseline_routes(owner, self._get_network_owner(new))
         return await probe_baseline(find_probe_address(owner), routes, self.workers)
+
+    async def observe(self, container: Container, *, is_rollback: bool) -> ServingBaseline:
+        """Return what a container's own processes serve now. A rollback may answer worse."""
+        if container.state.status != "running":
+            return NO_BASELINE
+        listening = await self.workers.run(list_listening_ports, container.state.pid)
+        ports = [
+            port for port in listening if await self.workers.run(has_listener, container, port)
+        ]
+        owner = self._get_network_owner(container)
+        routes = [route for route in list_baseline_routes(owner, owner) if route.port in ports]
+        statuses = await probe_baseline(find_probe_address(owner), routes, self.workers)
+        successful = () if is_rollback else list_successful(statuses)
+        return ServingBaseline(frozenset(ports), frozenset(statuses), frozenset(successful))
+
+    async def await_first_ready(
+        self,
+        reference: str,
+        report: ProgressListener | None = None,
+        baseline: ServingBaseline = NO_BASELINE,
+    ) -> Readiness | None:
+        """Wait until a container outside an update is ready; return None if it exits with status 0.
+
+        Raises Conflict with the reason and its last log lines; the container is left unchanged.
+        """
+        container = await self.stopper.get_after_start(reference)
+        try:
+            return await self.await_ready(container, report=report, baseline=baseline)
+        except Conflict as error:
+            if (state := self.registry.get(container.id).state).running or state.exit_code:
+                evidence = await self.excerpts.describe(container)
+                raise Conflict(f"container {container.name} {error.message}{evidence}") from error
+        return None
 
     async def find_outage(self, old: Container, new: Container) -> str:
         """Probe the old container after a failed rolling update; return the failure, or "".
@@ -138,13 +182,14 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         report: ProgressListener | None = None,
         *,
         max_restarts: float = math.inf,
+        baseline: ServingBaseline = NO_BASELINE,
     ) -> Readiness:
         """Wait until a container is ready and, without a health check, has stayed up.
 
         `successor` is the hidden container of its update: it has the settings, and knows what the
-        old container did. Time spent paused doesn't count, and progress extends a new container's
-        default timeout. `report` gets a line every 10 s. Raises Conflict on an exit, the timeout,
-        or `max_restarts` restarts.
+        old container did; without one, `baseline` knows that. Time spent paused doesn't count, and
+        progress extends a new container's default timeout. `report` gets a line every 10 s. Raises
+        Conflict on an exit, the timeout, or `max_restarts` restarts.
         """
         policy = read_policy((successor or container).control_labels)
         is_new = successor is None or successor.id == container.id
@@ -152,29 +197,28 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         next_report_s = REPORT_INTERVAL_S
         waited_s = 0.0
         up_s = 0.0
-        with self.probes.probe_eagerly(container):
+        with self.probes.probe_eagerly(container), PeerTraffic() as traffic:
             while True:
                 if successor:
                     await self.await_unpaused(successor)
                 step_start = time.monotonic()
                 current = self.registry.get(container.id)
                 is_stable = current.state.health is not None or up_s >= policy.monitor_s
-                result = await self._check(current, successor, with_probes=is_stable)
+                result = await self._check(current, successor, baseline, with_probes=is_stable)
                 if result.is_ready and is_stable:
                     return result
-                if (
-                    current.state.restarting
-                    and current.restart_count - container.restart_count >= max_restarts
-                ):
+                restarts = current.restart_count - container.restart_count
+                if current.state.restarting and restarts >= max_restarts:
                     raise Conflict(result.detail)
+                is_starting = is_new and result.state is ReadinessState.STARTING
+                may_extend = (
+                    is_starting and policy.timeout_s is None and waited_s < MAX_EXTENDED_TIMEOUT_S
+                )
+                if may_extend and waited_s > limit_s - PROGRESS_WINDOW_S:
+                    await self.workers.run(traffic.poll, current, self.registry.list_all())
                 if not result.is_ready and waited_s > limit_s:
-                    may_extend = (
-                        is_new and policy.timeout_s is None and waited_s < MAX_EXTENDED_TIMEOUT_S
-                    )
-                    is_starting = result.state is ReadinessState.STARTING
-                    if not (may_extend and is_starting and await self._is_making_progress(current)):
-                        hint = f" ({_TIMEOUT_HINT})" if is_new and current.state.pid else ""
-                        raise Conflict(f"{result.detail} after {limit_s:g} s{hint}")
+                    if not (may_extend and await self._is_making_progress(current, traffic)):
+                        raise Conflict(_describe_timeout(result, limit_s, is_starting=is_starting))
                     limit_s += PROGRESS_WINDOW_S
                 if report and not result.is_ready and waited_s >= next_report_s:
                     await report(await self._describe_wait(current, result, waited_s))
@@ -187,7 +231,12 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
                 up_s = up_s + step_s if is_same_run else 0.0
 
     async def _check(
-        self, container: Container, successor: Container | None, *, with_probes: bool
+        self,
+        container: Container,
+        successor: Container | None,
+        baseline: ServingBaseline,
+        *,
+        with_probes: bool,
     ) -> Readiness:
         """Check a container once; a restarting one is FAILING.
 
@@ -199,18 +248,20 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
                 raise Conflict(exited)
             detail = f"{exited} and is restarting"
             return Readiness(ReadinessState.FAILING, ReadinessEvidence.NONE, detail)
-        requirements = self._get_requirements(container, successor)
+        owner = self._get_network_owner(container)
+        if successor:
+            requirements = self._get_requirements(container, successor)
+        else:
+            requirements = derive_baseline_requirements(owner, baseline, self.features)
         if not with_probes:
             requirements = replace(requirements, probes=())
-        target = make_probe_target(container, self._get_network_owner(container))
+        target = make_probe_target(container, owner)
         return await check_readiness(target, requirements, self.workers)
 
     def _get_requirements(
-        self, container: Container, successor: Container | None
+        self, container: Container, successor: Container
     ) -> ReadinessRequirements:
-        """Return the requirements for the update's new or old container; none without update."""
-        if successor is None:
-            return ReadinessRequirements()
+        """Return the requirements for the update's new or old container."""
         owner = self._get_network_owner(container)
         if container.id == successor.id:
             old = self.registry.find(successor.replacement_state.other)
@@ -218,16 +269,18 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         new_owner = self._get_network_owner(successor)
         return derive_old_requirements(owner, new_owner, successor.replacement_state, self.features)
 
-    async def _is_making_progress(self, container: Container) -> bool:
+    async def _is_making_progress(self, container: Container, traffic: PeerTraffic) -> bool:
         """Return whether a starting container seems to be working, for example on a migration.
 
         A retry loop logs forever, so log output counts only while waiting causes no downtime. Data
-        written in the last 30 s always counts, unless the container has restarted in that time.
+        written in the last 30 s counts if the container could have caused the write, unless the
+        container has restarted in that time.
         """
         since_ns = gotime.now_ns() - int(PROGRESS_WINDOW_S * NANOS)
         if container.restart_count and container.state.started_ns > since_ns:  # a crash loop
             return False
-        if await self.data.has_changed(container, PROGRESS_WINDOW_S):
+        has_contact = traffic.has_contact_within(PROGRESS_WINDOW_S)
+        if await self.data.has_changed(container, PROGRESS_WINDOW_S, has_contact=has_contact):
             return True
         if container.replacement is None or not container.replacement_state.is_start_first:
             return False
@@ -245,46 +298,30 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         return "".join(character if character.isprintable() else " " for character in text)
 
     async def _read_last_line(self, container: Container, since_ns: int) -> str:
-        """Return up to 200 characters of the last non-blank log line since `since_ns`, or "".
+        """Return up to 200 characters of the last non-blank log line since `since_ns`, or ""."""
+        lines = await self.excerpts.read_last_lines(container, since_ns)
+        return next(filter(None, reversed(lines)), "").strip()[:200]
 
-        Looks at the last five records only. Unreadable logs yield "".
-        """
-        last = ""
-        with suppress(SampanError, OSError):  # its log driver can't be read
-            async for batch in self.logs.read_records(
-                container, LogSelection(tail=5, since_ns=since_ns)
-            ):
-                for entry in batch:
-                    last = entry.log.strip()[:200] or last
-        return last
 
-    async def watch_connections(self, old: Container) -> ConnectionWatch:
-        """Begin to watch a retired container's connections. Raises OSError."""
-        ports = await self.workers.run(list_listening_ports, old.state.pid)
-        has_event_subscribers = bool(self.events.subscriber_count) and may_have_label_proxy(old)
-        domains = DomainConnections(old)
-        return await self.workers.run(
-            lambda: ConnectionWatch(
-                Path(old.sandbox), ports, domains, has_event_subscribers=has_event_subscribers
-            )
-        )
+def list_successful(statuses: Mapping[str, int]) -> tuple[str, ...]:
+    """Return the sites that answered with 2xx."""
+    return tuple(site for site, status in statuses.items() if 200 <= status < 300)
 
-    async def await_drained(
-        self,
-        old: Container,
-        watch: ConnectionWatch,
-        deadline: float,
-        is_drained: Callable[[], bool],
-    ) -> None:
-        """Wait until a retired container is drained, it or its successor exits, or time is up.
 
-        Polls `watch` before each call of `is_drained`. `deadline` is a `time.monotonic` value.
-        """
-        while time.monotonic() < deadline:
-            await asyncio.sleep(POLL_INTERVAL_S * 2)  # first: a handshake may be in flight
-            pair = map(self.registry.find, (old.id, old.replacement_state.other))
-            if not all(container and container.state.running for container in pair):
-                return
-            await self.workers.run(watch.poll)
-            if is_drained():
-                return
+def describe_ready(result: Readiness) -> str:
+    """Return the evidence for a ready container, such as "it is healthy"."""
+    caveat = ", not verified" if result.evidence is ReadinessEvidence.NONE else ""
+    return f"it {result.detail}{caveat}"
+
+
+def describe_worse_answer(container: Container, result: Readiness) -> str:
+    """Return the warning for a container that is ready although its answer `is_worse`."""
+    return f"{container.display_name} now {result.detail}; the previous version answered with 2xx"
+
+
+def _describe_timeout(result: Readiness, limit_s: float, *, is_starting: bool) -> str:
+    """Describe a timeout. More time is advised only for a container that is still starting."""
+    text = f"{result.detail} after {limit_s:g} s"
+    if result.is_worse:
+        return f"{text} ({_WORSE_HINT})"
+    return f"{text} ({_TIMEOUT_HINT})" if is_starting else text

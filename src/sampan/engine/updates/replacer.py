@@ -12,9 +12,7 @@ continues when its caller is cancelled.
 
 import asyncio
 import logging
-import signal
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 
@@ -27,29 +25,30 @@ from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, ReplacementState
 from sampan.engine.containers.run.dependencies import find_network_owner
-from sampan.engine.containers.run.remove import RemovalInProgress, Remover
+from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.start import ContainerStarter
-from sampan.engine.containers.run.stop import Stopper, choose_stop_signal
+from sampan.engine.containers.run.stop import Stopper
+from sampan.engine.containers.update_policy import explain_stop_first, read_policy
 from sampan.engine.definitions.containers import describe_mount, plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.domains.replicas import has_listener
-from sampan.engine.readiness.check import ReadinessEvidence, list_listening_ports
 from sampan.engine.updates.cutover import ContainerCutover
-from sampan.engine.updates.drain import IDLE_S
+from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.gate import UpdateGate
 from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
-from sampan.engine.updates.outcomes import make_version_key
-from sampan.engine.updates.policy import explain_stop_first, read_policy
 from sampan.engine.updates.readiness import (
-    ProgressListener,
     ReadinessWatch,
     UpdateCancelled,
     check_not_cancelled,
+    describe_ready,
+    describe_worse_answer,
+    list_successful,
 )
+from sampan.engine.updates.retirement import Retirement, StageListener, StopOptions, ignore_stage
 from sampan.engine.updates.running_requests import RunningRequests
-from sampan.engine.updates.undo import UpdateUndo, format_diagnosis, format_log_lines
+from sampan.engine.updates.undo import UpdateUndo
 from sampan.errors import (
     Conflict,
     NotFound,
@@ -60,10 +59,9 @@ from sampan.errors import (
     Unsupported,
 )
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
-from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, shorten_id
 from sampan.lib.log import fields
-from sampan.lib.units import NANOS
+from sampan.linux.net.listeners import list_listening_ports
 from sampan.wire.containers import CreateRequest
 from sampan.wire.extensions.labels import read_labels
 from sampan.wire.projects.replacement import InjectedFile
@@ -72,15 +70,6 @@ log = logging.getLogger(__name__)
 
 # How long a starting daemon waits for an undo before it serves clients.
 STARTUP_UNDO_TIMEOUT_S = 10.0
-
-# Called at each stage with its container and a detail; may block the replacement. Stages: "created"
-# (why it is stop-first), "started", "waiting" (why it isn't ready; repeated), "ready" (the
-# evidence), "switched", "stopping" and "killed" (the old container).
-StageListener = Callable[[str, Container, str], Awaitable[None]]
-
-
-async def _ignore_stage(_stage: str, _container: Container, _detail: str) -> None:
-    return
 
 
 class AlreadyReplacing(Conflict):
@@ -94,22 +83,30 @@ class ReplaceOptions(Struct, frozen=True):
     image_id: str = ""
     renew_volumes: bool = False  # don't inherit anonymous volumes
     stop_timeout_s: int | None = None
-    listener: StageListener = _ignore_stage
+    listener: StageListener = ignore_stage
     files: Sequence[InjectedFile] = ()
     is_prepared: bool = False  # by a `pre_start` hook
     stop_first: str = ""  # the caller's reason why the two containers can't run side by side
     before_undo: Callable[[], Awaitable[None]] | None = None  # must not raise
+
+    @property
+    def for_stop(self) -> StopOptions:
+        return StopOptions(self.stop_timeout_s, self.listener)
 
 
 _DEFAULT_OPTIONS = ReplaceOptions()
 
 
 class Replacer(ContainerOperation, kw_only=True):
+    """Replaces containers. Each container has at most one successor that has not switched yet."""
+
     creator: Creator
     starter: ContainerStarter
     stopper: Stopper
     remover: Remover
     undoer: UpdateUndo
+    retirement: Retirement
+    data: UpdateData
     histories: ProjectHistories
     watch: ReadinessWatch
     cutover: ContainerCutover
@@ -209,8 +206,18 @@ class Replacer(ContainerOperation, kw_only=True):
         await options.listener("switched", successor, "")
         await pass_point(StoppingPoint.SWITCHED)
         if retired := self.registry.find(old_id):
-            await self._retire(retired, options)
+            await self.retirement.retire(retired, options.for_stop)
         return successor
+
+    async def discard(self, new: Container) -> None:
+        """Kill a successor unless it has switched, so that its update is undone at once."""
+        with suppress(NotFound, NotModified):
+            async with self.registry.lock_with_timeout(new.id):  # the cutover holds this lock
+                if self.registry.get(new.id).replacement is None:
+                    return
+                await self.registry.update_best_effort(new.id, _mark_discarded)
+            self.live.starts.wake_waiters()
+            await self.stopper.stop(new.id, 0, "KILL")
 
     def is_stopping_for_shutdown(self, identifier: ContainerId) -> bool:
         """Return whether the engine is stopping the container in order to exit."""
@@ -234,7 +241,9 @@ class Replacer(ContainerOperation, kw_only=True):
         has_shared_data = await self.claims.users.has_shared_data(old, new)
         others = self.registry.list_all()
         reason = explain_stop_first(old, new, policy, others, has_shared_data=has_shared_data)
-        if self.cutover.networking.service.needs_link_rules and self._list_link_parents(old):
+        if self.cutover.networking.service.needs_link_rules and self.retirement.list_link_parents(
+            old
+        ):
             reason = reason or "the firewall rules for its links refer to its address"
         return planned, reason or options.stop_first
 
@@ -277,10 +286,12 @@ class Replacer(ContainerOperation, kw_only=True):
                 counterpart.replacement_state.role == record.ROLE_RETIRED
                 and await self.claims.users.has_shared_data(counterpart, new)
             ):
-                await self.live.starts.wait_until(partial(self._has_exited, counterpart))
+                await self.live.starts.wait_until(partial(self._has_exited, counterpart, new))
 
-    def _has_exited(self, container: Container) -> bool:
-        return container.id not in self.live.tasks
+    def _has_exited(self, predecessor: Container, new: Container) -> bool:
+        """Return whether the predecessor has exited. Raises UpdateCancelled."""
+        check_not_cancelled(new.id, self.registry)
+        return predecessor.id not in self.live.tasks
 
     async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
         """Start the successor; if needed, stop the old container and save its data first.
@@ -289,7 +300,8 @@ class Replacer(ContainerOperation, kw_only=True):
         """
         listening_ports = await self.workers.run(list_listening_ports, old.state.pid)
         shared_ports = await self._list_pid_sharer_ports(old, listening_ports)
-        healthy_sites = await self.watch.probe_old(self.registry.get(old.id), new)
+        statuses = await self.watch.probe_old(self.registry.get(old.id), new)
+        successful = () if self.histories.is_rolled_back(old) else list_successful(statuses)
         await self._await_earlier_versions(old, new)
 
         @asynccontextmanager
@@ -297,12 +309,13 @@ class Replacer(ContainerOperation, kw_only=True):
             if not old.state.paused:
                 await self.watch.await_unpaused(new)
             await self.requests.finish(old, read_policy(new.control_labels).drain_s)
-            await self._stop(old, options)
+            check_not_cancelled(new.id, self.registry)
+            await self.retirement.stop(old, options.for_stop)
             await pass_point(StoppingPoint.STOPPED)
             yield
 
         if not new.replacement_state.is_start_first:
-            await self.watch.data.snapshot_stop_first(
+            await self.data.snapshot_stop_first(
                 new, stopped(), lambda _: check_not_cancelled(new.id, self.registry)
             )
             shared_ports |= await self.watch.list_shared_ports(old)
@@ -310,7 +323,11 @@ class Replacer(ContainerOperation, kw_only=True):
         await self.starter.start(new.id)
         await options.listener("started", new, "")
         mark = partial(
-            _mark_started, ports=listening_ports, shared=shared_ports, sites=healthy_sites
+            _mark_started,
+            ports=listening_ports,
+            shared=shared_ports,
+            sites=statuses,
+            successful=successful,
         )
         await self.registry.update(new.id, mark)
         await pass_point(StoppingPoint.NEW_STARTED)
@@ -340,105 +357,9 @@ class Replacer(ContainerOperation, kw_only=True):
             result = await self.watch.await_ready(new, new, report)
         except Conflict as error:
             raise Conflict(f"the new container {error.message}") from error
-        caveat = ", not verified" if result.evidence is ReadinessEvidence.NONE else ""
-        await options.listener("ready", new, f"it {result.detail}{caveat}")
-
-    async def await_first_ready(
-        self, reference: str, report: ProgressListener | None = None
-    ) -> None:
-        """Wait until a container that replaces none is ready, or has exited with status 0.
-
-        Raises Conflict with the reason and its last log lines; the container is left unchanged.
-        """
-        container = await self.stopper.get_after_start(reference)
-        try:
-            await self.watch.await_ready(container, report=report)
-        except Conflict as error:
-            if (state := self.registry.get(container.id).state).running or state.exit_code:
-                lines = format_log_lines(await self.undoer.read_last_lines(container))
-                lines += format_diagnosis(await self.undoer.diagnose(container))
-                raise Conflict(f"container {container.name} {error.message}{lines}") from error
-
-    async def _stop(self, old: Container, options: ReplaceOptions) -> None:
-        """Stop the old container unless it is stopped or gone; report "stopping" if it runs."""
-        if old.state.status == "running":
-            await options.listener("stopping", old, "")
-        with suppress(NotModified, NotFound):
-            await self._stop_and_report(old, options)
-
-    async def _stop_and_report(
-        self, old: Container, options: ReplaceOptions, signal_name: str | None = None
-    ) -> None:
-        """Stop the old container, and notify the listener if it exceeded its grace period."""
-        await self.stopper.stop(old.id, options.stop_timeout_s, signal_name)
-        state = self.registry.get(old.id).state
-        had_grace_period = 0 not in {options.stop_timeout_s, old.config.StopTimeout}
-        was_graceful = had_grace_period and choose_stop_signal(old) != signal.SIGKILL
-        if was_graceful and state.exit_code == 128 + signal.SIGKILL and not state.oom_killed:
-            await options.listener("killed", old, "")
-
-    async def _drain(self, old: Container, options: ReplaceOptions) -> None:
-        """Signal and stop a retired container when its connections allow it (drain.py).
-
-        Only waits if they can't be watched, are all closed, or outlast the drain time.
-        """
-        successor = self.registry.get(old.replacement_state.other)
-        remaining_s = (old.replacement_state.until_ns - gotime.now_ns()) / NANOS
-        deadline = time.monotonic() + min(
-            remaining_s, read_policy(successor.control_labels).drain_s
-        )
-        try:
-            watch = await self.watch.watch_connections(old)
-        except OSError as error:  # it has just exited, or the kernel has no packet sockets
-            log.info(fields("update.connections_not_watched", id=old.id, why=error))
-            await self.live.starts.wait_until(
-                lambda: old.id not in self.live.tasks, deadline - time.monotonic()
-            )
-            return
-        with watch:
-            await self.watch.await_drained(old, watch, deadline, watch.can_signal)
-            if watch.open and time.monotonic() < deadline and self.registry.get(old.id).state.pid:
-                await options.listener("stopping", old, "")
-                await self.stopper.kill(old.id, str(choose_stop_signal(old)))
-                quiet_at = time.monotonic() + IDLE_S  # lets a last long request show up as busy
-                await self.watch.await_drained(
-                    old,
-                    watch,
-                    deadline,
-                    lambda: time.monotonic() > quiet_at and not watch.list_busy(),
-                )
-                # A second stop signal means "at once" to many servers.
-                await self._stop_and_report(old, options, "CONT")
-
-    async def _retire(self, old: Container, options: ReplaceOptions = _DEFAULT_OPTIONS) -> None:
-        """Point legacy links at the successor, then drain and remove the replaced container.
-
-        Also closes the previous version's problems, and expires old snapshots.
-        """
-        if successor := self.registry.find(old.replacement_state.other):
-            if make_version_key(successor) != make_version_key(old):
-                await self.histories.close_container_problems(old)
-            for parent in self._list_link_parents(old):
-                with suppress(NotFound):
-                    await self.registry.update(
-                        parent.id, partial(_relink, old=old.id, new=successor.id)
-                    )
-            await self.starter.bundles.refresh_linking_hosts(successor)
-        if old.state.pid:
-            with suppress(NotFound, NotModified, Conflict, OSError):  # it has exited
-                await self._drain(old, options)
-        await self._stop(self.registry.find(old.id) or old, options)
-        with suppress(NotFound, RemovalInProgress):
-            await self.remover.remove(old.id, force=True)
-        await self.undoer.changed_data.expire_snapshots()
-
-    def _list_link_parents(self, target: Container) -> list[Container]:
-        """Return the containers that have a legacy `--link` to `target`."""
-        return [
-            parent
-            for parent in self.registry.list_with_links()
-            if any(link.container_id == target.id for link in parent.links)
-        ]
+        if result.is_worse:
+            await options.listener("warning", new, describe_worse_answer(new, result))
+        await options.listener("ready", new, describe_ready(result))
 
     async def recover(self) -> None:
         """Load the histories, and complete or undo an earlier daemon's replacements.
@@ -451,7 +372,8 @@ class Replacer(ContainerOperation, kw_only=True):
         for container in self.registry.list_hidden():
             if container.replacement_state.role == record.ROLE_RETIRED:
                 self.background.spawn(
-                    _await_recovery(self._retire(container)), what=f"retire {container.id}"
+                    _await_recovery(self.retirement.retire(container, StopOptions())),
+                    what=f"retire {container.id}",
                 )
                 continue
             self.events.hidden_ids.add(container.id)
@@ -480,7 +402,12 @@ async def _await_recovery(work: Awaitable[object]) -> None:
 
 
 def _mark_started(
-    new: Container, *, ports: frozenset[int], shared: frozenset[int], sites: frozenset[str]
+    new: Container,
+    *,
+    ports: frozenset[int],
+    shared: frozenset[int],
+    sites: Collection[str],
+    successful: tuple[str, ...],
 ) -> Container:
     """Return the record with what the old container served; its own ports exclude `shared`."""
     replacement = replace(
@@ -488,13 +415,10 @@ def _mark_started(
         listening_ports=tuple(ports - shared),
         shared_ports=tuple(shared),
         healthy_sites=tuple(sites),
+        successful_sites=successful,
     )
     return replace(new, replacement=replacement)
 
 
-def _relink(parent: Container, *, old: ContainerId, new: ContainerId) -> Container:
-    links = (
-        replace(link, container_id=new) if link.container_id == old else link
-        for link in parent.links
-    )
-    return replace(parent, links=tuple(links))
+def _mark_discarded(new: Container) -> Container:
+    return replace(new, replacement=replace(new.replacement_state, is_discarded=True))

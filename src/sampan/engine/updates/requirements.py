@@ -7,6 +7,8 @@ container itself, unless it uses another container's network.
 
 from collections.abc import Collection
 
+from msgspec import Struct
+
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.features import Features, list_all_port_requests
 from sampan.engine.containers.record import Container, ReplacementState
@@ -15,6 +17,27 @@ from sampan.engine.readiness.check import ProbeTarget, ReadinessRequirements, se
 from sampan.engine.sites.checks import CheckedRoute, add_checks, find_probe_address
 from sampan.network.model import HOST
 from sampan.wire.extensions.labels import TRASH
+
+
+class ServingBaseline(Struct, frozen=True):
+    """The ports and sites that a container served, for a later one outside an update."""
+
+    ports: frozenset[int] = frozenset()
+    sites: frozenset[str] = frozenset()
+    successful_sites: frozenset[str] = frozenset()  # answered with 2xx
+
+
+def derive_baseline_requirements(
+    owner: Container, baseline: ServingBaseline, features: Features
+) -> ReadinessRequirements:
+    """Return what a container must do to serve as its baseline did."""
+    routes = [route for route in list_baseline_routes(owner, owner) if route.site in baseline.sites]
+    return ReadinessRequirements(
+        ports=_list_published_ports(owner, features) & baseline.ports,
+        needs_listener=bool(baseline.ports),
+        probes=select_probes(routes, baseline.sites),
+        successful_sites=baseline.successful_sites,
+    )
 
 
 def make_probe_target(container: Container, owner: Container) -> ProbeTarget:
@@ -88,6 +111,7 @@ def derive_new_requirements(
         needs_listener=bool(listening_ports),
         domain_ports=domain_ports,
         probes=select_probes(routes, new.replacement_state.healthy_sites),
+        successful_sites=new.replacement_state.successful_sites,
     )
 
 

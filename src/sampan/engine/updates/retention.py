@@ -4,7 +4,13 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from sampan.engine.updates.history.changes import is_release, is_retried, list_images, list_touched
+from sampan.engine.updates.history.changes import (
+    find_job_images,
+    is_release,
+    is_retried,
+    list_images,
+    list_touched,
+)
 from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
@@ -43,8 +49,7 @@ def map_rollback_images(histories: ProjectHistories) -> dict[str, int]:
     since_s = gotime.now_ns() // NANOS - IMAGE_RETENTION_S
     ages: dict[str, int] = {}
     for key in histories.list_keys():
-        recorded = [change for change in histories.list_entries(key) if change.Id]
-        for image in recorded[-1].JobImages.values() if recorded else ():
+        for image in find_job_images(histories.list_entries(key)).values():
             ages[image] = 0  # a build moves a job's tag before the next change begins
         for age, change in _rank_changes(histories, key):
             if age == 0 or change.Time > since_s:

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from sampan.engine.containers.claims.claims import DataClaimed, DataInUse
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.update_policy import read_policy
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.outcomes import can_revert
-from sampan.engine.updates.policy import read_policy
+from sampan.engine.updates.outcomes import can_revert, map_volume_titles
 from sampan.errors import NotFound, SystemFailed
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.units import NANOS
@@ -44,11 +44,11 @@ class DataReverter(ContainerOperation, kw_only=True):
         locations = await self.claims.users.list_writable_sources([new])
         results = [await self._revert_if_safe(new, location) for location in locations]
         outcomes = {outcome.Place: outcome for outcome in results if outcome}
-        dependencies = self.data.list_dependencies([new])
+        dependencies = self.data.list_dependencies([new], [change] if change else [])
         if new.state.started_ns:
             own_paths = {location.path for location in locations}
             for location in await self.claims.users.list_writable_sources(dependencies):
-                if location.path not in own_paths:
+                if location.path not in own_paths and await self._may_be_written(new, location):
                     fallback = await self._make_change_snapshot_outcome(new, location, reason="")
                     outcomes[location.name] = replace(fallback, Result=DataResult.DEPENDENCY)
         migrations = {  # with the containers whose data each could reach
@@ -63,7 +63,16 @@ class DataReverter(ContainerOperation, kw_only=True):
                 outcomes[location.name] = await self._evaluate_migrated(
                     new, location, migration, previous
                 )
-        return list(outcomes.values())
+        titles = map_volume_titles([new, *dependencies])
+        return [replace(outcome, Title=titles.get(name, "")) for name, outcome in outcomes.items()]
+
+    async def _may_be_written(self, new: Container, location: DataLocation) -> bool:
+        """Return whether a file may have changed since a started successor was created."""
+        since_ns = min(new.created_ns, new.state.started_ns)
+        is_written = await self.data.is_written_since(
+            location, since_ns, timeout_s=CHANGE_SCAN_TIMEOUT_S
+        )
+        return is_written is not False
 
     def _list_migrations(
         self, new: Container, dependencies: Sequence[Container], change: ProjectChange
@@ -203,13 +212,7 @@ class DataReverter(ContainerOperation, kw_only=True):
 
         The result is UNKNOWN, or CHANGED if a stop-first update has a change-wide snapshot.
         """
-        if not new.state.started_ns:
-            return None
-        since_ns = min(new.created_ns, new.state.started_ns)
-        if (
-            await self.data.is_written_since(location, since_ns, timeout_s=CHANGE_SCAN_TIMEOUT_S)
-            is False
-        ):
+        if not (new.state.started_ns and await self._may_be_written(new, location)):
             return None
         update_ids = (new.id, new.replacement_state.other)
         writers = await self.claims.users.list_users([location], excluded_ids=update_ids)

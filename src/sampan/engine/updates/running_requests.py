@@ -23,12 +23,12 @@ from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.domains.replicas import has_listener
-from sampan.engine.updates.drain import open_tap, read_segments
 from sampan.engine.updates.gate import UpdateGate, has_own_network
 from sampan.engine.updates.proxies import DomainConnections
 from sampan.lib.log import fields
 from sampan.linux.namespaces import enter_netns_at
 from sampan.linux.net.listeners import list_tcp_listeners
+from sampan.linux.net.tap import open_tap, read_segments
 from sampan.linux.net.tcpdiag import TcpConnection, list_established
 from sampan.network.model import HOST
 

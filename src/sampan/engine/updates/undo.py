@@ -13,13 +13,13 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.engine.containers.io.logs import ContainerLogs, LogSelection
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_REVERTED, ROLE_STOP_FIRST, Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.symptoms import SymptomKind, find_symptom
+from sampan.engine.containers.update_policy import read_policy
+from sampan.engine.readiness.excerpts import FailureExcerpts, format_diagnosis, format_log_lines
 from sampan.engine.updates.changed_data import ChangedData, UnresolvedData
 from sampan.engine.updates.gate import UpdateGate
 from sampan.engine.updates.history.histories import ProjectHistories
@@ -33,7 +33,6 @@ from sampan.engine.updates.outcomes import (
     make_version_key,
     merge_outcomes,
 )
-from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.readiness import ReadinessWatch, UpdateCancelled, check_not_cancelled
 from sampan.engine.updates.revert import DataReverter
 from sampan.errors import Conflict, NotFound, NotModified, SampanError, SystemFailed
@@ -41,7 +40,6 @@ from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.wire.projects.replacement import DataOutcome, DataResult, FailedUpdate
 from sampan.wire.recorder.records import Diagnosis
 
-MAX_LOG_LINES = 20
 _INTERRUPTED_REASON = "the engine stopped during the update"
 
 
@@ -52,6 +50,7 @@ class DataReport(Struct, frozen=True):
     text: str = ""
     command: str = ""  # reverts the data that remains changed
     is_problem: bool = False
+    is_rollback: bool = False  # the deploy that it undoes may have a snapshot
 
     @property
     def has_residual_changes(self) -> bool:
@@ -83,7 +82,9 @@ class DataReport(Struct, frozen=True):
             text += f"; to revert it, run: {self.command}"
         if self.command:
             text += "\nThat command also reverts what anyone else has written since the snapshot."
-        elif any(outcome.Result is DataResult.DEPENDENCY for outcome in self.outcomes):
+        elif not self.is_rollback and any(
+            outcome.Result is DataResult.DEPENDENCY for outcome in self.outcomes
+        ):
             text += "; without `snapshot: true`, only a backup can restore that data"
         return f"\nData: {text}"
 
@@ -114,39 +115,15 @@ class ReplaceFailed(Conflict):
         self.is_down = bool(down_reason)
 
 
-def format_log_lines(lines: list[str]) -> str:
-    """Return "; its last log lines:" followed by the indented lines, or "" without lines."""
-    return "\n  ".join(["; its last log lines:", *lines]) if lines else ""
-
-
-def format_diagnosis(diagnosis: Diagnosis | None) -> str:
-    """Return the diagnosis text after a newline, or ""."""
-    return f"\n{diagnosis.text}" if diagnosis else ""
-
-
 class UpdateUndo(ContainerOperation, kw_only=True):
     stopper: Stopper
     remover: Remover
-    logs: ContainerLogs
+    excerpts: FailureExcerpts
     watch: ReadinessWatch
     data_reverter: DataReverter
     changed_data: ChangedData
     histories: ProjectHistories
     gate: UpdateGate
-
-    async def read_last_lines(self, container: Container) -> list[str]:
-        """Return the last 20 log lines, cut to 500 characters each; ignore read errors."""
-        lines: list[str] = []
-        with suppress(SampanError, OSError):  # its log driver can't be read
-            async for batch in self.logs.read_records(container, LogSelection(tail=MAX_LOG_LINES)):
-                lines += [entry.log.rstrip()[:500] for entry in batch]
-        return lines
-
-    async def diagnose(self, container: Container) -> Diagnosis | None:
-        """Return why a container has failed or has not become ready; None if that is unknown."""
-        container = self.registry.find(container.id) or container
-        symptom = find_symptom(container.state, SymptomKind.NOT_READY)
-        return await self.live.diagnose(container, symptom) if symptom else None
 
     async def undo(
         self, new: Container, reason: str | None, *, is_cancelled: bool = False
@@ -158,12 +135,13 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         the update. With `is_cancelled`, `reason` says why the update was cancelled, and no alert is
         sent unless the service is down.
         """
-        lines = await self.read_last_lines(new)
+        lines = await self.excerpts.read_last_lines(new)
         cancel_reason = reason if reason and is_cancelled else self._find_cancel_reason(new)
         is_release_bad = reason is not None and not cancel_reason
-        diagnosis = await self.diagnose(new) if is_release_bad else None
+        diagnosis = await self.excerpts.diagnose(new) if is_release_bad else None
+        is_discarded = (self.registry.find(new.id) or new).replacement_state.is_discarded
         with suppress(NotModified, NotFound):
-            await self.stopper.stop(new.id)
+            await self.stopper.stop(new.id, 0 if is_discarded else None)
         await pass_point(StoppingPoint.UNDOING)
         data = DataReport()
         down_reason = ""
@@ -187,6 +165,7 @@ class UpdateUndo(ContainerOperation, kw_only=True):
                     "reason": reason,
                     "data": data.alert_text,
                     "down": down_reason and "true",
+                    "rollback": "true" if self.histories.is_rolled_back(old) else "",
                 }
                 self.events.record_failure(old, "update_failed", diagnosis, **details)
             failure = _make_failure_record(old, cancel_reason or reason, data)
@@ -247,7 +226,13 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         command = ""
         if can_revert(outcomes) or has_dependency_snapshot(outcomes):
             command = await self.changed_data.make_rollback_command(old, unresolved)
-        return DataReport(outcomes, describe_outcomes(outcomes), command, is_problem)
+        return DataReport(
+            outcomes,
+            describe_outcomes(outcomes),
+            command,
+            is_problem,
+            self.histories.is_rolled_back(old),
+        )
 
     async def _restart_old(self, new: Container) -> str:
         """Start the old container unless a user stopped it; return why it isn't ready, or "".

@@ -31,6 +31,12 @@ def list_tcp_listeners(pid: int) -> list[ListeningSocket]:
     return _read_from_proc(pid)
 
 
+def list_listening_ports(pid: int) -> frozenset[int]:
+    """Return the TCP ports on which others can reach a process's network namespace. Blocks."""
+    listeners = list_tcp_listeners(pid)
+    return frozenset(listener.port for listener in listeners if not listener.is_loopback)
+
+
 def _summarize(listener: TcpListener) -> ListeningSocket:
     """Convert a listener; an IPv4-mapped loopback address counts as loopback."""
     address = getattr(listener.address, "ipv4_mapped", None) or listener.address

@@ -8,12 +8,14 @@ from enum import StrEnum
 from sampan.wire.codec import Wire
 from sampan.wire.containers import CreateRequest
 from sampan.wire.execs import ExecCreate
+from sampan.wire.networks import NetworkCreate
 from sampan.wire.projects.replacement import (
     DataRollbackResult,
     InjectedFile,
     JobVersion,
     ReplacedContainer,
 )
+from sampan.wire.volumes import VolumeCreate
 
 
 class TargetAction(StrEnum):
@@ -50,7 +52,7 @@ class ContainerTemplate(Wire, frozen=True, kw_only=True):
 
 
 class TargetContainer(Wire, frozen=True, kw_only=True):
-    """A replica. `Id` is the container that has this name when the change begins, if any."""
+    """A replica. `Id` is its container when the change begins, if any; `Name` may be new."""
 
     Name: str
     Action: TargetAction
@@ -95,6 +97,12 @@ class TargetService(Wire, frozen=True, kw_only=True):
         return any(container.is_new for container in self.Containers)
 
     @property
+    def extra_replicas(self) -> list[TargetContainer]:
+        """Return the replicas that are added while the running ones are updated."""
+        is_updated = bool(self.list_containers_with(TargetAction.REPLACE))
+        return self.list_containers_with(TargetAction.CREATE) if is_updated else []
+
+    @property
     def is_unchanged(self) -> bool:
         return all(container.Action is TargetAction.KEEP for container in self.Containers)
 
@@ -105,6 +113,8 @@ class DeployTarget(Wire, frozen=True, kw_only=True):
     Services: list[TargetService] = []
     Removals: list[str] = []  # IDs of surplus replicas and orphans
     Jobs: list[JobVersion] = []
+    Networks: list[NetworkCreate] = []  # each replaces the network of the same name
+    Volumes: list[VolumeCreate] = []  # each replaces the volume of the same name, and its data
     IsAtomic: bool = False
     RenewVolumes: bool = False
     StopTimeout: int | None = None
@@ -150,6 +160,7 @@ class RollbackRequest(Wire, frozen=True, kw_only=True):
     To: int | None = None
     Cancelled: int = 0
     WithData: bool = False
+    LatestSnapshot: bool = False
     Hooks: dict[str, ServiceHooks] = {}
     Archives: dict[str, list[FileArchive]] = {}
 
@@ -169,6 +180,17 @@ class RollbackPreview(Wire, frozen=True, kw_only=True):
     Jobs: list[str] = []
     Data: DataRollbackResult = DataRollbackResult(Snapshots={})
     Warnings: list[str] = []
+
+
+class DiscardResult(Wire, frozen=True, kw_only=True):
+    """The result of ending a project's change at once.
+
+    If `Migrating` names containers, nothing was done: the request needs `force`.
+    """
+
+    Migrating: list[str] = []
+    Number: int = 0  # the change that was ended; 0 if none was running
+    HookServices: list[str] = []  # the services whose hooks were interrupted
 
 
 class RunningChangeView(Wire, frozen=True, kw_only=True):
@@ -210,3 +232,4 @@ class ReleaseView(Wire, frozen=True, kw_only=True):
     PreviousImages: dict[str, str]
     Failures: dict[str, tuple[str, str]]  # reason and differences
     Error: str
+    Modified: list[str] = []  # services of this release that an unrecorded command has changed

@@ -83,6 +83,7 @@ class DataOutcome(Wire, frozen=True, kw_only=True):
     Result: DataResult
     Why: str = ""
     Snapshot: str = ""
+    Title: str = ""  # for an anonymous volume: its mount point and service
 
 
 class FailedUpdate(Wire, frozen=True, kw_only=True):
@@ -113,6 +114,7 @@ class MountPreview(Wire, frozen=True, kw_only=True):
     Obstacle: str = ""
     IsAutomatic: bool = False
     IsNews: bool = False
+    Title: str = ""  # as in DataOutcome
 
 
 class UpdatePreview(Wire, frozen=True, kw_only=True):
@@ -192,6 +194,11 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     Suspended: list[str] = []  # unchanged services that it stopped and did not start again
     Unstarted: list[str] = []  # names of the containers and jobs that did not become ready
     IsSettled: bool = False  # a later change has finished or reverted it
+    # Format 3.
+    Installed: dict[str, list[str]] | None = None  # each service's version keys, one per replica
+    NewContainers: dict[str, str] = {}  # service by name, for the containers that a failure added
+    DataDependencies: dict[str, list[str]] = {}  # by service, those that either version depends on
+    MigratedNs: int = 0  # when the first migration service or `pre_start` hook began
 
 
 class DataRollbackRequest(Wire, frozen=True, kw_only=True):
@@ -202,6 +209,7 @@ class DataRollbackRequest(Wire, frozen=True, kw_only=True):
     DryRun: bool = False
     Leaving: list[str] = []  # containers that are about to be removed; they also remain stopped
     IsExact: bool = False  # require that exact change to have a snapshot of all the data
+    IsLatest: bool = False  # ignore the snapshots of earlier failed attempts
 
 
 class DataRollbackResult(Wire, frozen=True, kw_only=True):
@@ -214,3 +222,5 @@ class DataRollbackResult(Wire, frozen=True, kw_only=True):
     Snapshots: dict[str, str]
     Unrelated: list[str] = []
     Ages: dict[str, int] = {}  # the snapshots' ages, in seconds
+    Titles: dict[str, str] = {}  # for anonymous volumes: their mount point and service
+    LatestAge: int | None = None  # the age of the data with `IsLatest`, if that differs

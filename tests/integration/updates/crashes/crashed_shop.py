@@ -10,7 +10,7 @@ import itertools
 import signal
 
 from integration.harness import BUSYBOX, eventually
-from integration.updates.test_releases import Shop
+from integration.updates.released_shop import Shop
 from sampan.lib.concurrency.failpoints import StoppingPoint
 
 RUNNING = ("db", "side", "web", "worker", "worker-2")

@@ -4,11 +4,13 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers.claims.claims import DataInUse
 from sampan.engine.containers.record import MountPoint, RunState
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
+from sampan.engine.updates.snapshot_choice import SnapshotChooser
 from sampan.errors import Conflict
 from sampan.volumes.mount_sources import resolve_location
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
@@ -35,9 +37,19 @@ def rollback(shared):
     stored = data.get_snapshots(resolve_location(data.store, "db", "")).stored
     for number in (1, 2):
         stored.add(name_snapshot(number), data.store.create_draft())
-    replacer = AsyncMock(histories=AsyncMock(list_attempts=list_attempts))
+    histories = AsyncMock(list_attempts=list_attempts, list_entries=lambda _: [])
+    chooser = SnapshotChooser(**shared, data=data, histories=histories, volumes=None)
     copier = SimpleNamespace(swap_in=AsyncMock())
-    return DataRollback(**shared, data=data, copier=copier, replacer=replacer)
+    return DataRollback(
+        **shared,
+        data=data,
+        copier=copier,
+        chooser=chooser,
+        histories=histories,
+        starter=AsyncMock(),
+        stopper=AsyncMock(),
+        watch=AsyncMock(),
+    )
 
 
 async def test_no_container_starts_on_partially_restored_data(rollback, registry):
@@ -81,9 +93,9 @@ async def test_a_printed_command_leaves_the_snapshot_of_a_dependencys_update_alo
     place = await rollback.claims.users.resolve_source(volume="db")
     stored = rollback.data.get_snapshots(place).stored
     stored.add(f"{name_snapshot(3)}-0123456789ab", rollback.data.store.create_draft())
-    attempts = await rollback.replacer.histories.list_attempts("site", 3)
-    assert await rollback._select_for_container(web, attempts, {}, is_replaced=False)
-    assert not await rollback._select_for_container(
+    attempts = await rollback.histories.list_attempts("site", 3)
+    assert await rollback.chooser._select_for_container(web, attempts, {}, is_replaced=False)
+    assert not await rollback.chooser._select_for_container(
         web, attempts, {"/srv": "other"}, is_replaced=False
     )
 
@@ -92,12 +104,12 @@ async def test_an_unready_service_does_not_keep_other_services_stopped(rollback,
     stopped = RunState(manually_stopped=True)
     members = [container(name, state=stopped, mounts=MOUNTS) for name in ("web", "worker")]
     await registry.add(*members)
-    rollback.replacer.await_first_ready.side_effect = [Conflict("it isn't ready"), None]
+    rollback.watch.await_first_ready.side_effect = [Conflict("it isn't ready"), None]
     asked = DataRollbackRequest(Changes={member.id: 1 for member in members})
     with pytest.raises(Conflict, match="the data was restored, but it isn't ready"):
         await rollback.roll_back("site", asked)
-    assert rollback.replacer.starter.start.await_count == 2
-    rollback.replacer.histories.record_data_restored.assert_awaited_once()
+    assert rollback.starter.start.await_count == 2
+    rollback.histories.record_data_restored.assert_awaited_once()
 
 
 async def test_a_stopped_migration_does_not_run_on_the_restored_data(rollback, registry):
@@ -110,4 +122,21 @@ async def test_a_stopped_migration_does_not_run_on_the_restored_data(rollback, r
     web = make_stopped("web", "migrate:service_completed_successfully:false")
     await registry.add(web, make_stopped("migrate"))
     await rollback.roll_back("site", DataRollbackRequest(Changes={web.id: 1}))
-    rollback.replacer.starter.start.assert_awaited_once_with(web.id)
+    rollback.starter.start.assert_awaited_once_with(web.id)
+
+
+@pytest.mark.parametrize(
+    ("migrated_ns", "suffix"), [(0, "-0123456789ab"), (1, ""), (1 << 62, "-0123456789ab")]
+)
+async def test_the_snapshot_of_the_clean_stop_is_used_unless_a_migration_came_first(
+    rollback, registry, migrated_ns, suffix
+):
+    web = container("web", mounts=MOUNTS)
+    await registry.add(web)
+    stored = rollback.data.get_snapshots(resolve_location(rollback.data.store, "db", "")).stored
+    stored.add(f"{name_snapshot(2)}-0123456789ab", rollback.data.store.create_draft())
+    [change] = await rollback.histories.list_attempts("site", 2)
+    change = replace(change, Id="a", HasMigrated=bool(migrated_ns), MigratedNs=migrated_ns)
+    rollback.histories.list_attempts = AsyncMock(return_value=[change])
+    result = await rollback.roll_back("site", DataRollbackRequest(Changes={web.id: 2}, DryRun=True))
+    assert result.Snapshots == {"db": name_snapshot(2) + suffix}

@@ -22,6 +22,8 @@ PARTS = [
     "stopper",
     "remover",
     "undoer",
+    "retirement",
+    "data",
     "histories",
     "watch",
     "cutover",
@@ -44,6 +46,8 @@ async def test_a_successor_waits_for_an_earlier_version_that_drains_on_its_data(
     await registry.add(old, draining, new)
     shared["live"].tasks[draining.id] = object()
     replacer = Replacer(**shared, **{part: AsyncMock() for part in PARTS})
+    replacer.histories.is_rolled_back = lambda _: False
+    replacer.watch.probe_old.return_value = {}
     starting = asyncio.create_task(replacer._start(old, new, ReplaceOptions()))
     await asyncio.wait([starting], timeout=0.3)
     replacer.starter.start.assert_not_awaited()

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.record import ROLE_STOP_FIRST, MountPoint, ReplacementState, RunState
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.revert import DataReverter
-from sampan.wire.projects.replacement import DataResult
+from sampan.wire.projects.replacement import DataResult, ProjectChange
 from unit.engine.containers.samples import container
 
 SNAPSHOT = "before-update-20260101-000000.1-0123456789ab"
@@ -100,5 +100,6 @@ async def test_a_change_is_saved_while_a_dependencys_successor_waits_for_it(data
     )
     await registry.add(old, waiting)
     with data.claims.users.mark_updating(old):
-        await asyncio.wait_for(data.snapshot_all([old], SNAPSHOT), 20)
+        change = ProjectChange(Number=1, Time=0, Command="up", Replaced=[], Snapshot=SNAPSHOT)
+    await asyncio.wait_for(data.snapshot_all([old], change), 20)
     assert has_snapshot(file)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.main import CHANGES_STATUS
-from sampan.compose.apply.apply import ApplyOptions, PlanExecutor
+from sampan.compose.apply.apply import ApplyOptions
 from sampan.compose.load.consistency import check_container_names
 from sampan.compose.plan.convergence import Convergence, UpOptions
 from sampan.compose.plan.images import ImagePlanOptions
@@ -148,23 +148,6 @@ def make_convergence(
     )
     images = CliImages(context, project, display, quiet=quiet, quiet_build=quiet_build)
     return Convergence(context.api, project, display, images, options)
-
-
-def converge(
-    context: ComposeContext,
-    project: Project,
-    display: StepDisplay,
-    options: UpOptions,
-    flags: Flags,
-) -> PlanExecutor:
-    """Fetch the images, plan, print warnings, apply the plan, and return its executor.
-
-    The executor tracks the containers.
-    """
-    executor, plan = make_convergence(context, project, display, options, flags).plan()
-    print_warnings(context, plan)
-    executor.run(plan)
-    return executor
 
 
 def print_dry_run(context: ComposeContext, project: Project, options: UpOptions) -> int:

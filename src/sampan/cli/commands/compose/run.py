@@ -6,9 +6,10 @@ import sys
 from sampan.cli.attachment import Detached, attach_and_wait
 from sampan.cli.command import Exit, check_terminal
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.convergence import converge, read_up_options
+from sampan.cli.commands.compose.convergence import read_up_options
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import ComposeSubcommand
+from sampan.cli.commands.compose.releases.deploy import converge
 from sampan.compose.apply.apply import PlanExecutor
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.hooks import run_hooks

@@ -8,11 +8,11 @@ from pathlib import Path
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
-    converge,
     read_up_options,
 )
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import ComposeSubcommand
+from sampan.cli.commands.compose.releases.deploy import converge
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.lifecycle import ProjectContainerOperations

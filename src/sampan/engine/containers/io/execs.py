@@ -7,6 +7,8 @@ keep running until the container exits. The record of an exec that is not runnin
 """
 
 import asyncio
+import os
+import signal
 from base64 import b64encode
 from collections.abc import Callable
 from contextlib import suppress
@@ -273,6 +275,17 @@ class Execs(ContainerOperation, kw_only=True):
         execution = self._get(exec_id)
         await execution.finished.wait()
         return execution.exit_code or 0
+
+    async def kill(self, exec_id: str) -> None:
+        """Kill an exec's process, and the process group that it leads. Idempotent."""
+        with suppress(SampanError, OSError):
+            execution = self._get(exec_id)
+            if execution.task is None or not execution.running:
+                return
+            if execution.pid and os.getpgid(execution.pid) == execution.pid:
+                os.killpg(execution.pid, signal.SIGKILL)
+            else:
+                await execution.task.kill(signal.SIGKILL)
 
     async def run_probe(
         self,

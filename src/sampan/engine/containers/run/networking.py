@@ -86,6 +86,8 @@ class Networking(ContainerOperation, kw_only=True):
     service: NodeNetworking
     remapping: Remapping = NO_REMAPPING
     features: Features = ()
+    # Additional replicas that start without aliases and ports (`ContainerCutover.withhold`).
+    withheld_ids: set[str] = field(default_factory=set)
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -141,7 +143,7 @@ class Networking(ContainerOperation, kw_only=True):
             )
         ports = (
             ()
-            if _should_withhold_traffic(container)
+            if container.id in self.withheld_ids or _should_withhold_traffic(container)
             else await self.publish_ports(container, networks)
         )
         if self.service.needs_link_rules:
@@ -189,7 +191,7 @@ class Networking(ContainerOperation, kw_only=True):
         if container.explicit_config is None:  # created by the first release
             request = replace(request, may_share_mac=True)
         endpoint_name = container.display_name  # a successor gets its predecessor's address by name
-        if _should_withhold_traffic(container):
+        if container.id in self.withheld_ids or _should_withhold_traffic(container):
             endpoint_name = container.name
             request = replace(request, aliases=(), hostname="")
         join = partial(self.service.join, container.id, endpoint_name, sandbox=pending_sandbox)

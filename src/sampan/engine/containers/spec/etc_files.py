@@ -102,6 +102,15 @@ class EtcFiles:
                 extra_hosts=extra,
                 ipv6=_KERNEL_IPV6.exists() and not is_ipv6_disabled(container.host.Sysctls or {}),
             )
+        if (
+            container.replacement
+            and container.replacement.is_start_first
+            and etc_input.uses_embedded_dns
+        ):
+            # In DNS, this name belongs to the old container, and later to that container's address.
+            text += "".join(
+                f"{address}\t{container.display_name}\n" for address in etc_input.addresses
+            )
         _rewrite(self._paths.hosts(container.id), text)
 
     def handle_network_change(self, before: Container, after: Container) -> None:

@@ -26,6 +26,7 @@ from sampan.wire.projects.replacement import (
 
 HISTORY_LIMIT = 10
 RETRY_WINDOW_S = 3600
+COMPOSE_COMMAND = "docker compose up"  # the command that the history shows
 
 
 def begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChange:
@@ -71,7 +72,7 @@ def list_touched(change: ProjectChange) -> set[str]:
     services = set(map(get_service, [*change.Replaced, *change.Removed]))
     return (
         services
-        | {*change.Added, *change.Suspended}
+        | {*change.Added, *change.Suspended, *change.NewContainers.values()}
         | {format_job_name(job.Name) for job in change.Jobs}
     )
 
@@ -107,6 +108,18 @@ def find_release_before(changes: Sequence[ProjectChange], number: int) -> int:
     return max(earlier, default=changes[0].Number - 1)
 
 
+def drop_reverted(entries: Sequence[ProjectChange]) -> list[ProjectChange]:
+    """Return the history without automatic rollbacks and the failures that they reverted."""
+    remaining: list[ProjectChange] = []
+    for entry in entries:
+        if entry.Rollback and entry.Rollback.IsAutomatic and entry.State is ChangeState.DONE:
+            release = find_release_before(entries, entry.Number)
+            remaining = [earlier for earlier in remaining if earlier.Number <= release]
+        else:
+            remaining.append(entry)
+    return remaining
+
+
 def list_problems(changes: Sequence[ProjectChange]) -> list[FailedUpdate]:
     """Return the failed updates that are still unresolved."""
     return [failure for change in changes for failure in change.Failed if failure.IsProblem]
@@ -119,6 +132,12 @@ def close_problems(change: ProjectChange, containers: Sequence[Container]) -> Pr
         is_resolved = any(is_failure_of(failure, container) for container in containers)
         failed.append(replace(failure, IsProblem=False) if is_resolved else failure)
     return replace(change, Failed=failed)
+
+
+def find_job_images(changes: Sequence[ProjectChange]) -> dict[str, str]:
+    """Return the last recorded image ID of each job."""
+    recorded = [change for change in changes if change.Id or change.JobImages]
+    return recorded[-1].JobImages if recorded else {}
 
 
 def list_images(change: ProjectChange) -> list[str]:

@@ -10,7 +10,7 @@ when it is recorded again. A history is deleted with its project's last containe
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -177,11 +177,12 @@ class ProjectHistories(HistoryReader, kw_only=True):
         snapshot: Sequence[str] = (),
         *,
         joining: str = "",
+        dependencies: Mapping[str, list[str]] | None = None,
     ) -> None:
         """Drop stale records, and record containers about to be replaced. Raises NoSuchContainer.
 
         With `joining`, they are added to the change that has recorded that container. Then save the
-        data of the containers in `snapshot`, and of their dependencies.
+        data of the containers in `snapshot`, of their dependencies and of the new `dependencies`.
         """
         if is_deploy(command) and not joining:
             await self.close_interrupted(project)
@@ -199,13 +200,16 @@ class ProjectHistories(HistoryReader, kw_only=True):
             if change is not None:
                 added = [await self.describe(container) for container in outgoing]
                 joined = replace(change, Replaced=[*change.Replaced, *added])
-                changes[changes.index(change)] = joined
+                index = changes.index(change)
+                all_dependencies = {**change.DataDependencies, **(dependencies or {})}
+                changes[index] = change = replace(joined, DataDependencies=all_dependencies)
             elif outgoing:
                 change = await self.make_change(project, changes, command, outgoing)
-                changes.append(replace(change, Owner=owner))
+                change = replace(change, Owner=owner, DataDependencies=dict(dependencies or {}))
+                changes.append(change)
             await self._store(project, changes)
         if change is not None and snapshot:
-            await self.data.snapshot_all(list(map(self.registry.get, snapshot)), change.Snapshot)
+            await self.data.snapshot_all(list(map(self.registry.get, snapshot)), change)
 
     def _drop_untouched(
         self, project: str, outgoing: Sequence[Container], *, is_client_done: bool
@@ -372,4 +376,5 @@ def _keep_only_failures(change: ProjectChange) -> ProjectChange:
         Failed=change.Failed,
         Snapshot=change.Snapshot,
         DataReturned=change.DataReturned,
+        DataDependencies=change.DataDependencies,
     )

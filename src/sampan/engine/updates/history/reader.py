@@ -19,6 +19,7 @@ from sampan.engine.updates.history.changes import (
 )
 from sampan.errors import NotFound
 from sampan.wire.projects.replacement import (
+    ROLLBACK,
     FailedUpdate,
     ProjectChange,
     ReplacedContainer,
@@ -58,6 +59,11 @@ class HistoryReader(ContainerOperation, kw_only=True):
     def find_change(self, old: Container) -> ProjectChange | None:
         """Return the change that is replacing a container."""
         return find_replacing_change(self._changes.get(old.history_key, ()), old.id)
+
+    def is_rolled_back(self, old: Container) -> bool:
+        """Return whether the change that is replacing a container is a rollback."""
+        change = self.find_change(old)
+        return change is not None and change.Command == ROLLBACK
 
     def list_updated_by(self, project: str, number: int) -> list[str]:
         """Return the services that a change has replaced, and no later one."""

@@ -7,6 +7,7 @@
     GET  /sampan/projects/NAME/changes/ID             follow a running change
     POST /sampan/projects/NAME/changes/ID/cancel
     POST /sampan/projects/NAME/changes/ID/finish      the client has finished, or has the result
+    POST /sampan/projects/NAME/discard                end the running change at once
     GET  /sampan/projects/NAME/releases               the rows of `compose history`
 
 A stream has JSON objects: events, and then one of these:
@@ -25,7 +26,7 @@ from aiohttp import web
 
 from sampan.engine.containers.spec.mounts import check_mounted_files
 from sampan.engine.deploys.model import CancelMode, ProjectChanged
-from sampan.engine.deploys.rollback_choice import HistoryEmpty
+from sampan.engine.deploys.rollbacks.choice import HistoryEmpty
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.service import CLIENT_LOST, DeployService
 from sampan.engine.updates.project import get_service
@@ -63,6 +64,10 @@ class DeployRouter(BaseComponent, kw_only=True):
                 f"GET {_PROJECT_PATH}/releases",
                 lambda call: service.reports.list_releases(call.subject),
             ),
+            json_route(
+                f"POST {_PROJECT_PATH}/discard",
+                lambda call: service.discard(call.subject, force=call.flag("force")),
+            ),
             json_route("POST /sampan/updates/rollback", self._roll_back_container),
         ]
 
@@ -95,7 +100,7 @@ class DeployRouter(BaseComponent, kw_only=True):
         if run.intent.driver is ChangeDriver.ENGINE:
             return await streams.send_bytes(call, _stream_change(run), JSON, eager_headers=True)
         try:
-            await self.service.actions.take_snapshots(run)
+            await self.service.prepare_client_steps(run)
             return await streams.send_bytes(call, _stream_held(run), JSON)
         finally:
             if not run.client_done.is_set():
@@ -182,6 +187,6 @@ async def _stream_change(run: ChangeRun) -> AsyncIterator[bytes]:
         yield codec.encode({"Result": "done"})
         return
     errors = run.list_errors()
-    lines = [*dict.fromkeys(map(describe_error, errors)), run.summary]
+    lines = [*dict.fromkeys(map(describe_error, errors)), run.summary.strip()]
     message = "\n".join(lines).strip()
     yield codec.encode({"Result": "failed", "Status": find_status(errors[0]), "Message": message})

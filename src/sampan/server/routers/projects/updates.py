@@ -118,7 +118,7 @@ class UpdateRouter(BaseComponent, kw_only=True):
         If it fails, raises Conflict, or with `progress` reports the error in the last stage.
         """
         if not call.flag("progress"):
-            await self.replacer.await_first_ready(call.subject)
+            await self.replacer.watch.await_first_ready(call.subject)
             return call.empty()
         container = self.replacer.registry.get(call.subject)
         return await streams.send_bytes(call, self._report_readiness(container), JSON)
@@ -132,7 +132,7 @@ class UpdateRouter(BaseComponent, kw_only=True):
 
         async def run() -> None:
             try:
-                await self.replacer.await_first_ready(container.id, report)
+                await self.replacer.watch.await_first_ready(container.id, report)
                 stages.put_nowait({"Stage": "done", "Id": container.id})
             except Exception as error:  # noqa: BLE001 - the status is sent already
                 failure = describe_failure(error, operation="wait for a container")

@@ -11,11 +11,14 @@ from contextlib import nullcontext
 
 from sampan.cli.commands.compose.convergence import make_convergence, print_warnings
 from sampan.compose.apply.changes import PlanOutdated, ProjectChanges, make_change_id
+from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.apply.target import TargetBuilder
 from sampan.compose.model.updates import is_atomic, is_updated_by_engine
 from sampan.compose.plan.actions import ActionKind, ProjectPlan
 from sampan.compose.plan.convergence import wait_until_running
+from sampan.compose.plan.observe import list_containers
 from sampan.errors import SampanError
+from sampan.lib.records import replace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,11 +28,11 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import StepDisplay
     from sampan.cli.commands.compose.jobs import JobChanges
-    from sampan.compose.api import Json
     from sampan.compose.apply.apply import PlanExecutor
     from sampan.compose.model.model import Project
     from sampan.compose.plan.convergence import UpOptions
     from sampan.lib.text.flags import Flags
+    from sampan.wire.projects.records import DeployRequestJson
 
 MAX_PLAN_ATTEMPTS = 20
 _REMOVING_KINDS = frozenset({ActionKind.RECREATE, ActionKind.REPLACE, ActionKind.REMOVE})
@@ -53,14 +56,23 @@ class Deployment:
     """One `up`, `create` or `scale`. Except for `scale`, the constructor validates the jobs."""
 
     def __init__(
-        self, context: ComposeContext, project: Project, options: UpOptions, flags: Flags
+        self,
+        context: ComposeContext,
+        project: Project,
+        options: UpOptions,
+        flags: Flags,
+        *,
+        with_jobs: bool = True,
     ) -> None:
         self._context = context
         self._project = project
         self._options = options
         self._flags = flags
         self._is_scale = options.apply.command == "scale"
-        self._jobs = None if self._is_scale else plan_jobs(context, project, options)
+        self._command = options.apply.command or context.cli.command_name.rpartition(" ")[2]
+        self._jobs = (
+            plan_jobs(context, project, options) if with_jobs and not self._is_scale else None
+        )
 
     def run(
         self, display: StepDisplay, select: Callable[[ProjectPlan], ProjectPlan] = lambda plan: plan
@@ -77,6 +89,9 @@ class Deployment:
         is_stored = bool(self._options.apply.command) and changes.refresh_head()
         for _ in range(MAX_PLAN_ATTEMPTS):
             executor, plan = convergence.plan(changes if is_stored else None)
+            if plan.has_rolling_updates and not is_stored and changes.refresh_head():
+                is_stored = True  # `run` and `watch` are stored changes only if they update
+                continue
             print_warnings(context, plan)
             try:
                 if plan.is_run_by_engine:
@@ -97,7 +112,7 @@ class Deployment:
 
     def _make_request(
         self, changes: ProjectChanges, executor: PlanExecutor, plan: ProjectPlan
-    ) -> Json:
+    ) -> DeployRequestJson:
         """Build the engine's request for a change, with a new change ID.
 
         Its keys are `Id`, `Command`, `Last` (the last known change), `Seen` (the observed container
@@ -123,7 +138,7 @@ class Deployment:
         )
         return {
             "Id": make_change_id(),
-            "Command": options.apply.command,
+            "Command": self._command,
             "Last": changes.last_number,
             "Seen": [container.id for container in executor.observed.containers],
             "Target": target,
@@ -162,3 +177,21 @@ class Deployment:
             )
         elif options.plan.start and not (options.is_attached or self._is_scale):
             executor.await_new_containers(rolling=options.plan.rolling)
+
+
+def converge(
+    context: ComposeContext,
+    project: Project,
+    display: StepDisplay,
+    options: UpOptions,
+    flags: Flags,
+) -> PlanExecutor:
+    """Bring services up for `run` or `watch`, and return an executor that knows their containers.
+
+    These commands handle Ctrl-C themselves, leave jobs alone, and await no first start.
+    """
+    options = replace(options, is_attached=True)
+    executor, plan = Deployment(context, project, options, flags, with_jobs=False).run(display)
+    if plan.is_run_by_engine:
+        executor.containers = ProjectContainers(list_containers(context.api, project.name))
+    return executor

@@ -1,19 +1,32 @@
 """`history`: the last releases of a project, and the changes that failed."""
 
+from __future__ import annotations
+
 import textwrap
 from collections.abc import Iterator
 
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import ComposeSubcommand
-from sampan.cli.human import format_date, shorten_id
+from sampan.cli.commands.compose.releases.identity import identify_project
+from sampan.cli.human import format_date
 from sampan.cli.output import Columns
 from sampan.cli.screen.fitted_tables import FittedListing
 from sampan.compose.api import Json
 from sampan.compose.apply.changes import ProjectChanges
-from sampan.compose.apply.rollback import group_by_service
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from sampan.wire.projects.records import ReleaseViewJson
+
+
+def _format_state(row: Json) -> str:
+    if not row["IsActive"]:
+        return str(row["State"])
+    return "modified" if row.get("Modified") else "active"
+
 
 _COLUMNS: Columns = {
     "Number": ("CHANGE", lambda row: str(row["Number"])),
@@ -21,38 +34,10 @@ _COLUMNS: Columns = {
     "Command": ("COMMAND", lambda row: row["Command"]),
     "Services": ("SERVICES", lambda row: row["Services"]),
     "PreviousImages": ("PREVIOUS IMAGES", lambda row: row["Images"]),
-    "State": ("STATE", lambda row: "active" if row["IsActive"] else row["State"]),
+    "State": ("STATE", _format_state),
     "Owner": ("OWNER", lambda row: row["Owner"]),
     "Changed": ("CHANGED", lambda row: row["Text"]),
 }
-
-
-def format_image(previous: Json) -> str:
-    """Return a previous version's image as `NAME (SHORT_ID)`."""
-    return f"{previous['Config']['Image']} ({shorten_id(previous['Images'][0])})"
-
-
-def _convert_change(change: Json) -> Json:
-    """Convert an older engine's history entry to the form of a ReleaseView."""
-    previous_by_service = group_by_service(change)
-    failures = {
-        failure["Service"]: (failure["Reason"], failure["Differences"])
-        for failure in change.get("Failed") or ()
-    }
-    return {
-        **{key: change[key] for key in ("Number", "Time", "Command")},
-        "State": "failed" if failures else "",
-        "Owner": "",
-        "IsActive": False,
-        "Changed": {
-            name: previous.get("Differences", "") for name, previous in previous_by_service.items()
-        },
-        "PreviousImages": {
-            name: format_image(previous) for name, previous in previous_by_service.items()
-        },
-        "Failures": failures,
-        "Error": "",
-    }
 
 
 def _format_failure(reason: str, differences: str = "") -> str:
@@ -60,7 +45,7 @@ def _format_failure(reason: str, differences: str = "") -> str:
     return f"FAILED ({textwrap.shorten(reason, 120, placeholder=' ...')}) {differences}"
 
 
-def _list_rows(release: Json, names: list[str]) -> Iterator[Json]:
+def _list_rows(release: ReleaseViewJson, names: list[str]) -> Iterator[Json]:
     """Yield one row for a release's changed services, and one row per failed service.
 
     `names`, if any, limits the services. A row is the release plus `Services`, `Images` and `Text`.
@@ -91,12 +76,14 @@ def run_compose_history(context: ComposeContext, flags: Flags, names: list[str])
 
     `--format json` prints one whole release per line. An older engine's history is converted.
     """
-    project = context.get_project_name()
+    project, _ = identify_project(context)
     changes = ProjectChanges(context.api, project, StepDisplay(), context.warn)
     if changes.refresh_head():
         releases = changes.list_releases()
     else:
-        releases = list(map(_convert_change, context.api.list_changes(project)))
+        from sampan.compose.fallback.history import convert_change
+
+        releases = list(map(convert_change, context.api.list_changes(project)))
     if flags.get_text("format") == "json":
         for release in reversed(releases):
             if any(_list_rows(release, names)):
@@ -104,6 +91,9 @@ def run_compose_history(context: ComposeContext, flags: Flags, names: list[str])
         return
     rows = [row for release in reversed(releases) for row in _list_rows(release, names)]
     listing = FittedListing("*formatter.changeContext", _COLUMNS, tuple(_COLUMNS))
+    for release in releases:
+        if modified := release.get("Modified"):
+            context.warn(f"changed outside a recorded change: {', '.join(modified)}")
     context.cli.out(listing.render(rows, flags.get_text("format")))
 
 

@@ -1,7 +1,9 @@
 """Build the target of a rollback from the history. Changes nothing.
 
-Each service gets the definition that the first later change replaced. The number of replicas and
-the volumes are retained. A migration service gets its previous container, but is not run.
+Each service gets the definition that the first later change replaced. The volumes are retained, and
+so is the number of replicas, unless a failed change has altered it.
+
+A migration service gets its previous container, but is not run.
 """
 
 import re
@@ -11,27 +13,39 @@ from graphlib import CycleError, TopologicalSorter
 from msgspec import Struct
 from msgspec.structs import replace
 
+from sampan.engine.containers.create.network_plan import find_network
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.update_policy import read_policy
 from sampan.engine.deploys.containers import CONFIG_HASH_LABEL
-from sampan.engine.deploys.jobs import replace_image
+from sampan.engine.deploys.jobs import ChangeJobs, replace_image
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.outcome import list_partially_applied
 from sampan.engine.deploys.references import list_dependencies, list_shared, rewrite_shared
-from sampan.engine.deploys.rollback_choice import (
+from sampan.engine.deploys.rollbacks.choice import (
     History,
-    RollbackChoice,
     choose_rollback,
     complete_history,
 )
+from sampan.engine.deploys.rollbacks.draft import RollbackDraft, build_preview
 from sampan.engine.updates.differences import UNCHANGED, describe_differences
 from sampan.engine.updates.history import changes
-from sampan.engine.updates.policy import read_policy
-from sampan.engine.updates.project import get_service, list_awaited, parse_dependencies
+from sampan.engine.updates.history.histories import ProjectHistories
+from sampan.engine.updates.project import (
+    get_service,
+    list_awaited,
+    list_running_migrations,
+    parse_dependencies,
+)
 from sampan.errors import Conflict, NotFound
+from sampan.network.model import BRIDGE
+from sampan.network.service import NodeNetworking
 from sampan.oci.digest import Digest
+from sampan.store.images import ImageStore
+from sampan.volumes.store import VolumeStore
 from sampan.wire.containers import NetworkingRequest
 from sampan.wire.extensions.labels import COMPOSE_PREFIX, read_labels
+from sampan.wire.projects.commands import format_discard_command
 from sampan.wire.projects.deploys import (
     ContainerTemplate,
     DeployTarget,
@@ -63,28 +77,13 @@ class RollbackPlan(Struct, frozen=True):
     preview: RollbackPreview
 
 
-class _Draft(Struct):
-    """The inputs of one plan, and its parts so far."""
-
-    key: str
-    request: RollbackRequest
-    choice: RollbackChoice
-    entries: History
-    members: list[Container]
-    migrations: set[str]
-    services: list[TargetService] = []
-    removals: list[Container] = []
-    previous: dict[str, ReplacedContainer] = {}  # by container name
-    warnings: list[str] = []
-
-    def list_undone(self, service: str) -> list[ProjectChange]:
-        """Return the changes after the release to which the service returns."""
-        release = self.choice.record.Releases[service]
-        return [entry for entry in self.entries if entry.Number > release]
-
-
 class RollbackPlanner(ContainerOperation, kw_only=True):
     journal: ChangeJournal
+    histories: ProjectHistories
+    images: ImageStore
+    jobs: ChangeJobs
+    networking: NodeNetworking
+    volumes: VolumeStore
 
     def read_history(self, key: str) -> list[ProjectChange]:
         """Return the history, with only the containers that were really replaced.
@@ -94,8 +93,8 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         their service name.
         """
         entries = []
-        for entry in self.journal.histories.list_entries(key):
-            replaced = [old for old in entry.Replaced if self.journal.histories.is_replaced(old.Id)]
+        for entry in self.histories.list_entries(key):
+            replaced = [old for old in entry.Replaced if self.histories.is_replaced(old.Id)]
             if not entry.State and replaced != entry.Replaced:
                 entry = replace(entry, State=ChangeState.CANCELLED)
             if key.startswith("/"):  # such a container has no service, and its name may change
@@ -106,27 +105,19 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         return [
             replace(
                 entry,
-                Replaced=[
-                    old for old in entry.Replaced if self.journal.histories.is_replaced(old.Id)
-                ],
+                Replaced=[old for old in entry.Replaced if self.histories.is_replaced(old.Id)],
             )
             for entry in complete_history(entries)
         ]
 
-    def check_no_running_migration(self, key: str) -> None:
+    def check_no_running_migration(self, key: str, new_migrations: Sequence[str] = ()) -> None:
         """Raise Conflict while a migration or a hook runs, which a rollback would interrupt."""
-        containers = [member for member in self.registry.list() if member.history_key == key]
-        awaited = {name for member in containers for name in list_awaited(member.explicit_labels)}
-        for container in containers:
-            is_awaited = get_service(container) in awaited and container.kind.is_updated
-            if container.state.pid and (
-                is_awaited or f"{COMPOSE_PREFIX}hook" in container.explicit_labels
-            ):
-                raise Conflict(
-                    f"{container.name} is still running, and a service is waiting for it to "
-                    "complete: try again after it exits",
-                    hint=f"if it hangs: sampan stop {container.name}",
-                )
+        for container in list_running_migrations(key, self.registry.list(), new_migrations):
+            raise Conflict(
+                f"{container.name} is still running, and a service is waiting for it to "
+                "complete: try again after it exits",
+                hint=f"if it hangs: {format_discard_command(key)}",
+            )
 
     async def plan(self, key: str, request: RollbackRequest) -> RollbackPlan:
         """Return the target, history record, data request and preview of a rollback.
@@ -139,7 +130,9 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         awaited = {get_service(member): list_awaited(member.explicit_labels) for member in members}
         choice = choose_rollback(entries, request, awaited)
         self.check_no_running_migration(key)
-        draft = _Draft(key, request, choice, entries, members, set().union(*awaited.values()))
+        draft = RollbackDraft(
+            key, request, choice, entries, members, set().union(*awaited.values())
+        )
         releases = choice.record.Releases
         for service in releases:
             for previous in _find_previous_versions(draft.list_undone(service), service) or ():
@@ -160,33 +153,46 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
                 f"nothing to roll back: release {release} is running already",
                 hint="select an earlier release from `sampan compose history` with --to",
             )
-        return RollbackPlan(target, choice.record, data, _build_preview(draft, target))
+        return RollbackPlan(target, choice.record, data, build_preview(draft, target))
 
-    async def _plan_service(self, draft: _Draft, service: str) -> None:
+    async def _plan_service(self, draft: RollbackDraft, service: str) -> None:
         """Add the rollback of one service to `draft`: a target service, removals or a warning.
 
         A service that the undone changes added is removed. One without a previous version is at
         most started again. `pre_start` hooks are dropped. Raises NotFound if an image is gone.
         """
         undone = draft.list_undone(service)
+        failed = list_partially_applied(undone)
         replicas = [member for member in draft.members if get_service(member) == service]
+        added = [replica for replica in replicas if _was_added(replica.name, failed)]
+        draft.removals += added
+        replicas = [replica for replica in replicas if replica not in added]
         versions = _find_previous_versions(undone, service)
         if versions is None:
-            if any(service in entry.Suspended for entry in list_partially_applied(undone)):
-                _plan_start(draft, service, replicas)
-            if any(service in entry.Created for entry in undone) and replicas:
-                draft.warnings.append(
-                    f"{service} is not rolled back: it had no container before the change"
-                )
+            _plan_without_previous(draft, service, replicas)
             return
         if not versions:
             draft.removals += replicas
             return
         await self._check_images(f"service {service or versions[0].Name}", versions[0].Images)
+        await self._check_resources(versions[0])
         if replicas:
             containers = [
                 await self._plan_replica(draft, versions[0], old, replicas) for old in replicas
             ]
+            surplus = {
+                old.Name: old
+                for entry in reversed(failed)
+                for old in entry.Removed
+                if changes.get_service(old) == service
+            }
+            missing = [
+                old
+                for name, old in surplus.items()
+                if not (self.registry.is_taken(name) or _was_added(name, failed))
+            ]
+            if missing:
+                containers += _plan_removed(draft, service, missing)
         else:
             containers = list(_plan_removed(draft, service, versions))
         dependencies = parse_dependencies(versions[0].Config.Labels or {})
@@ -207,32 +213,63 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         """Raise NotFound if one of the images has been removed."""
         try:
             for image in images:
-                await self.workers.run(self.journal.jobs.images.get, Digest(image))
+                await self.workers.run(self.images.get, Digest(image))
         except NotFound as error:
             raise NotFound(f"the previous image of {title} has been removed") from error
 
+    async def _check_resources(self, previous: ReplacedContainer) -> None:
+        """Raise NotFound if a named volume or a network of a previous container was removed."""
+        missing = [
+            ("volume", name)
+            for name in previous.Volumes.values()
+            if not _ANONYMOUS_VOLUME.fullmatch(name)
+            and not await self.workers.run(self.volumes.find, name)
+        ]
+        current = self.registry.find(previous.Name)
+        # A swarm's network exists on this node only while a container uses it.
+        networks = set(previous.Config.NetworkingConfig.EndpointsConfig or ()) - set(
+            current.networks if current else [BRIDGE]
+        )
+        missing += [
+            ("network", name)
+            for name in sorted(networks)
+            if not await find_network(self.networking, name)
+        ]
+        for kind, name in missing:
+            raise NotFound(
+                f"nothing was rolled back: the previous version of {previous.Name} needs "
+                f"the {kind} {name}, which was removed",
+                hint=f"restore the {kind} from the trash or a backup, or start with a new one: "
+                f"sampan {kind} create {name}",
+            )
+
     async def _plan_replica(
         self,
-        draft: _Draft,
+        draft: RollbackDraft,
         previous: ReplacedContainer,
         old: Container,
         replicas: Sequence[Container],
     ) -> TargetContainer:
         """Choose the action for one replica; record it in `draft.previous` if it is replaced.
 
-        It is kept or started if a rollback already restored this definition. A running replica gets
+        It is kept or started if it still has this definition, or has it again. A running one gets
         REPLACE, unless it is a migration, data is restored, or replicas share data without
         `share_volumes`. All others get RECREATE.
         """
         service = get_service(old)
-        current = await self.journal.histories.describe(old)
+        current = await self.histories.describe(old)
         template = self._adapt_template(draft, previous, current)
         is_migration = service in draft.migrations
         service_changes = [
             entry for entry in draft.entries if service in changes.list_touched(entry)
         ]
         # After a deploy, an equal definition is still recreated: its mounted files may differ.
-        if service_changes[-1].Rollback and _is_same_definition(
+        was_replaced = any(
+            replaced.Name == old.name
+            for entry in draft.list_undone(service)
+            for replaced in entry.Replaced
+        )
+        if (service_changes[-1].Rollback or (service and not was_replaced)) and _is_same_definition(
             replace(previous, Config=template.Config), current
         ):
             action = TargetAction.KEEP if old.state.running or is_migration else TargetAction.START
@@ -247,7 +284,7 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         return TargetContainer(Name=old.name, Id=old.id, Action=action, Template=template)
 
     def _adapt_template(
-        self, draft: _Draft, previous: ReplacedContainer, current: ReplacedContainer
+        self, draft: RollbackDraft, previous: ReplacedContainer, current: ReplacedContainer
     ) -> ContainerTemplate:
         """Adapt a previous definition to a replica, which keeps its number, name and volumes.
 
@@ -290,7 +327,7 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
             Config=config, ImageId=previous.Images[0], Files=previous.Files, Archives=archives
         )
 
-    async def _plan_jobs(self, draft: _Draft) -> list[JobVersion]:
+    async def _plan_jobs(self, draft: RollbackDraft) -> list[JobVersion]:
         """Return the previous versions of the jobs that differ now; a new job has no `Spec`.
 
         A job is pinned to its image if its tag has moved. Raises NotFound if that image is gone.
@@ -303,15 +340,46 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
                 )
                 if release < entry.Number:
                     jobs[job.Name] = job
-        current = await self.journal.jobs.load_current(draft.key) if jobs else {}
+        current = await self.jobs.load_current(draft.key) if jobs else {}
         planned = []
         for job in jobs.values():
-            if job.ImageId and await self.journal.jobs.resolve_image(job) != job.ImageId:
+            if job.ImageId and await self.jobs.resolve_image(job) != job.ImageId:
                 await self._check_images(f"job {job.Name}", [job.ImageId])
                 job = replace_image(job, job.ImageId)
             if job != current.get(job.Name, JobVersion(Name=job.Name)):
                 planned.append(job)
         return planned
+
+
+def _was_added(name: str, failed: History) -> bool:
+    """Return whether a container of this name exists only because of these failed changes."""
+    for entry in failed:
+        if any(old.Name == name for old in entry.Replaced + entry.Removed):
+            return False
+        if name in entry.NewContainers:
+            return True
+    return False
+
+
+def _plan_without_previous(
+    draft: RollbackDraft, service: str, replicas: Sequence[Container]
+) -> None:
+    """Add to `draft` what can be done for a service that no undone change has replaced.
+
+    The new version of a pruned migration is removed, so that `start` doesn't run it again.
+    """
+    undone = draft.list_undone(service)
+    if any(service in entry.Suspended for entry in list_partially_applied(undone)):
+        _plan_start(draft, service, replicas)
+    created = [entry for entry in undone if service in entry.Created]
+    if not (created and replicas):
+        return
+    if service not in draft.migrations:
+        draft.warnings.append(
+            f"{service} is not rolled back: it had no container before the change"
+        )
+    elif created[0].HasMigrated:
+        draft.removals += replicas
 
 
 def _find_previous_versions(undone: History, service: str) -> list[ReplacedContainer] | None:
@@ -335,7 +403,7 @@ def _is_same_definition(previous: ReplacedContainer, current: ReplacedContainer)
     return len(hashes) == 1 and describe_differences(previous, current) == UNCHANGED
 
 
-def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> None:
+def _plan_start(draft: RollbackDraft, service: str, replicas: Sequence[Container]) -> None:
     """Add to `draft` the start of an unchanged service that a failed change left stopped.
 
     Adds nothing if all replicas are running. `pre_start` hooks are dropped.
@@ -359,7 +427,7 @@ def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> N
 
 
 def _plan_removed(
-    draft: _Draft, service: str, versions: Sequence[ReplacedContainer]
+    draft: RollbackDraft, service: str, versions: Sequence[ReplacedContainer]
 ) -> Iterator[TargetContainer]:
     """Yield the containers of a service that has none now, with their previous volumes.
 
@@ -399,7 +467,7 @@ def _sort_by_dependencies(services: list[TargetService]) -> list[TargetService]:
         return services
 
 
-def _plan_data(draft: _Draft) -> DataRollbackRequest:
+def _plan_data(draft: RollbackDraft) -> DataRollbackRequest:
     """Return the request to restore the data. Raises NotFound if no container has a snapshot."""
     numbers = draft.choice.record.DataChanges
     recorded = {entry.Number for entry in draft.entries if entry.Replaced or entry.Failed}
@@ -415,46 +483,5 @@ def _plan_data(draft: _Draft) -> DataRollbackRequest:
         Replaced=[name for name in users if name in draft.previous],
         Leaving=[container.id for container in draft.removals],
         IsExact=draft.request.To is not None,
-    )
-
-
-def _build_preview(draft: _Draft, target: DeployTarget) -> RollbackPreview:
-    """Return the summary line, affected objects and warnings to show before a rollback.
-
-    The previous definitions omit their injected files.
-    """
-    entries = draft.entries
-    partial_changes = list_partially_applied(entries)
-    active = changes.find_release_before(entries, entries[-1].Number + 1)
-    source = (
-        f"unfinished release {partial_changes[-1].Number}"
-        if partial_changes
-        else f"release {active}"
-    )
-    releases = " and ".join(map(str, sorted(set(draft.choice.record.Releases.values()))))
-    subject = ", ".join(draft.request.Services) or draft.key
-    if (
-        not all(service.is_unchanged for service in target.Services)
-        or target.Removals
-        or target.Jobs
-    ):
-        summary = f"Rolling back {subject} from {source} to release {releases}"
-    elif draft.choice.restores_data:
-        summary = f"Rolling back only the data of {subject}"
-    else:
-        summary = f"{subject} runs release {releases or active} already"
-    reason = (
-        "it was changed again after the migration, and may be incompatible with the restored data"
-    )
-    skipped = [
-        f"{service} is not rolled back: {reason}" for service in draft.choice.skipped_services
-    ]
-    return RollbackPreview(
-        Summary=summary,
-        Last=entries[-1].Number,
-        Previous={name: replace(previous, Files=[]) for name, previous in draft.previous.items()},
-        Migrations=sorted(draft.migrations),
-        Removals=[container.name for container in draft.removals],
-        Jobs=[job.Name for job in target.Jobs],
-        Warnings=draft.warnings + skipped,
+        IsLatest=draft.request.LatestSnapshot,
     )

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.compose.apply.conditions import COMPLETED
-from sampan.compose.apply.rollback import Rollback
+from sampan.compose.fallback.rollback import Rollback
 from sampan.compose.model.labels import DEPENDENCIES, SERVICE
 from sampan.errors import NotFound
 

@@ -1,14 +1,17 @@
 """Roll a project back from the client, for released engines that don't store changes."""
 
+from __future__ import annotations
+
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from typing import cast
 
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.conditions import COMPLETED
 from sampan.compose.apply.progress import Progress, StepReporter, format_container_subject
-from sampan.compose.apply.rolling import (
+from sampan.compose.apply.readiness import await_ready
+from sampan.compose.fallback.rolling import (
     StageCallbacks,
-    await_ready,
     make_stage_callbacks,
     record_change,
     replace_container,
@@ -23,6 +26,10 @@ from sampan.compose.plan.observe import (
 )
 from sampan.errors import Conflict, NotFound, SampanError
 from sampan.wire.extensions.labels import UPDATE_SETTING, read_labels
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from sampan.wire.projects.records import DataRollbackResultJson
 
 
 def group_by_service(change: Json) -> dict[str, Json]:
@@ -122,7 +129,7 @@ class Rollback:
                 self._changes.setdefault(service, change)
                 self.versions[service] = previous_by_service[service]
 
-    def restore_data(self, *, dry_run: bool) -> Json:
+    def restore_data(self, *, dry_run: bool) -> DataRollbackResultJson:
         """Restore the data from snapshots and return the engine's DataRollbackResult.
 
         Returns `{"Snapshots": {}}` if the rollback restores no data. Records the containers' start
@@ -141,7 +148,7 @@ class Rollback:
         for container in self.replaced:
             state = self._api.inspect_container(container.id)["State"]
             self._started_at[container.id] = state["StartedAt"]
-        return self._api.restore_data(self._name, body)
+        return cast("DataRollbackResultJson", self._api.restore_data(self._name, body))
 
     def restore_containers(self, project: Project | None, progress: Progress) -> None:
         """Restore the previous containers, start them and record the change.
@@ -254,54 +261,6 @@ class Rollback:
             if mount["RW"] and mount["Source"] and not mount["Source"].endswith(".sock")
         ]
         return len(set(written)) < len(written)
-
-
-def check_bind_sources(
-    api: EngineApi,
-    previous: Mapping[str, Json],
-    inspected: Mapping[str, Json],
-    migrations: Collection[str],
-) -> list[str]:
-    """Raise Conflict if a previous container would get an empty directory in place of its files.
-
-    `previous` and `inspected` are by container name. Return the other missing paths: those of
-    migrations, and directories that may have been caches.
-    """
-    lost: set[str] = set()
-    missing: set[str] = set()
-    for name, replaced in previous.items():
-        if not (binds := replaced.get("Binds")):
-            continue
-        mounts = inspected.get(name, {}).get("Mounts") or ()
-        current_binds = {
-            mount["Destination"]: mount["Source"] for mount in mounts if mount["Type"] == "bind"
-        }
-        if file_report := api.describe_files([*binds.values(), *current_binds.values()], ()):
-            missing.update(path for path in binds.values() if path in file_report["Missing"])
-            if replaced["Config"]["Labels"][SERVICE] not in migrations:
-                lost |= _list_lost_sources(replaced, current_binds, file_report)
-    if lost:
-        raise Conflict(
-            f"nothing was rolled back: the host no longer has {', '.join(sorted(lost))}, "
-            "which the previous version mounts",
-            hint="restore the missing files from git or a backup, then retry the rollback",
-        )
-    return sorted(missing)
-
-
-def _list_lost_sources(
-    previous: Json, current_binds: Mapping[str, str], file_report: Json
-) -> set[str]:
-    """Return the previous container's missing files and moved directories, per `file_report`.
-
-    `current_binds` has the sources of its successor's bind mounts, by target.
-    """
-    lost = {path for path in previous["MountedFiles"] if path in file_report["Absent"]}
-    for target, source in previous["Binds"].items():
-        has_content = target in current_binds and current_binds[target] not in file_report["Absent"]
-        if has_content and source in file_report["Missing"]:
-            lost.add(source)
-    return lost
 
 
 def _list_one_shots(changes: list[Json], containers: Sequence[ObservedContainer]) -> set[str]:

@@ -3,7 +3,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.engine.containers.record import RunState
-from sampan.engine.updates.policy import choose_timeout_s, explain_stop_first, read_policy
+from sampan.engine.containers.update_policy import choose_timeout_s, explain_stop_first, read_policy
 from sampan.wire.containers import ContainerConfig, DeviceMapping, HealthConfig, HostSettings
 from unit.engine.containers.samples import container
 

@@ -36,7 +36,7 @@ def make_stage_callbacks(
     `pre_stop` hooks. Stages without work are omitted.
     """
     callbacks: dict[str, Callable[[str], None]] = {}
-    if list_injected(project, service):
+    if service.name in project.services and list_injected(project, service):
         callbacks["created"] = partial(inject_files, api, project, service)
     for stage, hooks in (("started", service.post_start), ("stopping", service.pre_stop)):
         if hooks:
@@ -102,25 +102,6 @@ def join_failures(errors: Sequence[SampanError]) -> SampanError:
     if len(errors) == 1:
         return errors[0]
     return Conflict("\n".join(error.message for error in errors))
-
-
-def await_ready(api: EngineApi, progress: Progress, name: str) -> None:
-    """Wait until a started container is ready, and report on a long wait. Raises EngineError."""
-    reporter = StepReporter(progress, format_container_subject(name))
-    has_waited = False
-
-    def report(line: str) -> None:
-        nonlocal has_waited
-        has_waited = True
-        reporter.working(f"Waiting: {line}")
-
-    try:
-        api.await_ready(name, report)
-    except SampanError:
-        reporter.failed()
-        raise
-    if has_waited:
-        reporter.done("Ready")
 
 
 @contextmanager

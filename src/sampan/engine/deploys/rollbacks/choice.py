@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.updates.history.changes import (
+    drop_reverted,
     find_release_before,
     get_service,
     has_effect,
@@ -34,8 +35,8 @@ class RollbackChoice(Struct, frozen=True):
 
 
 class HistoryEmpty(NotFound):
-    def __init__(self) -> None:
-        super().__init__("nothing to roll back: the project's history is empty")
+    def __init__(self, reason: str = "the project's history is empty") -> None:
+        super().__init__(f"nothing to roll back: {reason}")
 
 
 def complete_history(entries: History) -> list[ProjectChange]:
@@ -65,18 +66,6 @@ def complete_history(entries: History) -> list[ProjectChange]:
 def _is_deploy_rollback(change: ProjectChange, service: str) -> bool:
     """Return whether a change is a rollback of a deploy, and not the reversal of a rollback."""
     return change.Rollback is not None and service in change.Rollback.DataChanges
-
-
-def drop_reverted(entries: History) -> list[ProjectChange]:
-    """Return the history without automatic rollbacks and the failures that they reverted."""
-    remaining: list[ProjectChange] = []
-    for entry in entries:
-        if entry.Rollback and entry.Rollback.IsAutomatic and entry.State is ChangeState.DONE:
-            release = find_release_before(entries, entry.Number)
-            remaining = [earlier for earlier in remaining if earlier.Number <= release]
-        else:
-            remaining.append(entry)
-    return remaining
 
 
 def find_undelivered(entries: History, request: RollbackRequest) -> ProjectChange | None:
@@ -152,12 +141,12 @@ def _get_last_undoable(
     for entry in reversed(entries if request.WithData else drop_reverted(entries)):
         services = _list_undoable(entry, with_data=request.WithData)
         if entry.Number == request.Cancelled:
-            services |= entry.Versions.keys()
+            services |= {*entry.Versions, *(failure.Service for failure in entry.Failed)}
         is_match = bool(services) if service is None else service in services
         if is_match:
             return entry
     if service is None:
-        raise HistoryEmpty
+        raise HistoryEmpty("the history has no earlier release to return to")
     raise NotFound(f"nothing to roll back: no change of service {service} is in the history")
 
 
@@ -199,8 +188,15 @@ def _choose_release(entries: History, request: RollbackRequest, number: int) -> 
     """
     entry = next((entry for entry in entries if entry.Number == number), None)
     hint = "`sampan compose history` lists the releases"
-    if entry is None and number != entries[0].Number - 1:
+    is_unlisted_release = 0 <= number == entries[0].Number - 1 and not entries[0].IsFirst
+    if entry is None and not is_unlisted_release:
         raise NotFound(f"release {number} is not in the history", hint=hint)
+    if entry and entry.Rollback and entry.Rollback.IsAutomatic:
+        release = find_release_before(entries, number)
+        raise Conflict(
+            f"change {number} is not a release: it was an automatic rollback to release {release}",
+            hint=f"use --to {release}",
+        )
     if entry and not is_release(entry):
         raise Conflict(f"change {number} did not make a working release", hint=hint)
     _check_release_existed(entries, number)

@@ -1,0 +1,1 @@
+"""Choose, plan and describe the rollback of a project."""
