@@ -28,7 +28,7 @@ NOT_SAVED = {
     **dict.fromkeys(("document buildcache", "file cache-mounts", "file contexts"), _BUILDS),
     **dict.fromkeys(("file sampan.lock", "file daemon.log", "file engine-id", "file tmp"), _DAEMON),
     "file logs": _PAST,
-    **dict.fromkeys(("file recorder.db", "table records", "table samples"), _PAST),
+    **dict.fromkeys(("file recorder.db", "table records", "table egress", "table samples"), _PAST),
     **dict.fromkeys(("table subjects", "table state", "table marks", "table requests"), _PAST),
     "file sampan.db": "its tables have rows here",
     "table documents": "its kinds have rows here",

@@ -16,8 +16,10 @@ from sampan.engine.backups.patterns import is_matched
 from sampan.engine.backups.sources import is_within
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Unsupported
+from sampan.wire.extensions.labels import EGRESS, read_labels
 
 FORMAT_VERSION = 3
+EGRESS_FORMAT_VERSION = 4  # of a backup with an egress allowlist
 CHANGED_FILES = "files"
 CHANGED_NAMES = "names.json"
 
@@ -181,6 +183,14 @@ class _IndexHeader(Struct):
     version: int = 1
 
 
+def choose_format(definitions: EngineDefinitions) -> int:
+    """Return the oldest format whose readers enforce all access controls of the definitions."""
+    requests = [container.Request for container in definitions.Containers]
+    requests += [job.request for job in definitions.Jobs]
+    has_allowlist = any(EGRESS in read_labels(request.Labels) for request in requests)
+    return EGRESS_FORMAT_VERSION if has_allowlist else FORMAT_VERSION
+
+
 def encode_index(index: BackupIndex) -> bytes:
     """Encode an index, with its version as a string.
 
@@ -198,10 +208,10 @@ def decode_index(text: bytes, backup_id: str) -> BackupIndex:
 
 def check_format(version: int, backup_id: str) -> None:
     """Raise Unsupported if the backup's format is newer than this release supports."""
-    if version > FORMAT_VERSION:
+    if version > EGRESS_FORMAT_VERSION:
         raise Unsupported(
             f"backup {backup_id} was made by a newer version of Sampan: it has format {version}, "
-            f"and this version knows formats up to {FORMAT_VERSION}",
+            f"and this version knows formats up to {EGRESS_FORMAT_VERSION}",
             hint="upgrade Sampan",
         )
 

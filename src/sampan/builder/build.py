@@ -17,6 +17,7 @@ from sampan.builder.cache.document import embed_steps, select_final_steps
 from sampan.builder.cache.mounts import CacheMounts
 from sampan.builder.cache.namespace import get_cache_namespace
 from sampan.builder.cache.records import SolvedStep, StepCache
+from sampan.builder.egress import apply_allowlist, get_allowlist_text
 from sampan.builder.executor import StepExecutor
 from sampan.builder.exporters import store_child
 from sampan.builder.files.remote_sources import Downloader
@@ -87,7 +88,8 @@ class Builder(StoreUser, kw_only=True):
         async with AsyncExitStack() as stack:
             lease = stack.enter_context(self.leases.hold())
             stack.enter_context(self.cache.track_build())
-            session = await stack.enter_async_context(self.executor.session(spec.host))
+            host = apply_allowlist(spec.host, spec.build_args)
+            session = await stack.enter_async_context(self.executor.session(host))
             workspaces = Workspaces(
                 **self.stores,
                 lease=lease,
@@ -106,6 +108,7 @@ class Builder(StoreUser, kw_only=True):
                 hostname=spec.build_args.get(HOSTNAME_ARGUMENT) or spec.hostname,
                 step_mounts=StepMounts(workspaces, self.cache_mounts, namespace, spec.secrets),
                 entitlements=spec.entitlements,
+                egress=get_allowlist_text(host),
             )
             solver = Solver(self.cache, use_cache=spec.use_cache)
             try:

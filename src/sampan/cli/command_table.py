@@ -90,6 +90,7 @@ updates rollback | updates:ROLLBACK | container - | \
     Undo a container's last update, and skip that release
 wait | containers.lifecycle:WAIT | container | \
     Block until containers stop, then print their exit codes
+egress | recorder.egress:EGRESS_COMMAND | container - | List the outgoing connections of a service
 why | recorder.status:WHY | container|project|problem - | \
     Explain what happened to a container or service, and why
 container inspect | inspect:INSPECT_CONTAINER | container | \

@@ -11,6 +11,7 @@ from msgspec import Struct
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.internet.domains import make_domain_targets
+from sampan.daemon.internet.egress import make_egress_checks
 from sampan.daemon.internet.sockets import make_container_sockets
 from sampan.daemon.listeners import list_unix_socket_paths
 from sampan.daemon.subsystems import Subsystems, make_dns_settings
@@ -173,8 +174,7 @@ class ContainerWiring:
     def _make_features(self, pull: Callable[[Reference], Awaitable[None]]) -> Features:
         """Return the features that hook into container creation and runs, in calling order.
 
-        They are the retained tags, sockets, domains and update gate; all but domains are also
-        stored as attributes.
+        The egress checks must see the mounts before the restricted sockets replace some.
         """
         core = self._core
         listeners = SocketListeners(
@@ -192,7 +192,8 @@ class ContainerWiring:
         self._gate = UpdateGate(
             **self._shared, find_sandbox=self._subsystems.network.get_sandbox_path
         )
-        return self.retained_tags, self.sockets, make_domain_targets(core), self._gate
+        egress = make_egress_checks(core, self._subsystems, listeners.full_sockets)
+        return self.retained_tags, egress, self.sockets, make_domain_targets(core), self._gate
 
     def _make_resources(self) -> None:
         """Make the providers of a container's mounts, network and files."""

@@ -9,6 +9,7 @@ from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.logs import read_logs
 from sampan.dashboard.rows import make_row
 from sampan.errors import InvalidArgument
+from sampan.wire.recorder.egress import EgressReport
 from sampan.wire.recorder.formatting import CRASH_LOOP_KINDS
 from sampan.wire.recorder.records import LoadReport, RecordedFact, SubjectTimeline
 from sampan.wire.recorder.subjects import SubjectView
@@ -78,6 +79,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
             run for index, run in enumerate(runs) if index < _MAX_RUNS or run in selected_runs
         ],
         "logs": logs,
+        "egress": await attempt(engine.read("/sampan/egress", EgressReport, name=name)),
     }
 
 

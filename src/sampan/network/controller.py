@@ -28,10 +28,10 @@ from sampan.network.bridge.attachments import EndpointDevices
 from sampan.network.bridge.gwbridge import GatewayBridge
 from sampan.network.bridge.provision import Provisioner
 from sampan.network.dns import dns_rules
-from sampan.network.dns.table import HOST_NAMES, DnsView, NameTable
+from sampan.network.dns.table import DnsView, NameTable
+from sampan.network.dns.views import make_dns_view
 from sampan.network.ipam import NetworkAddresses
 from sampan.network.model import (
-    BRIDGE,
     OPTION_HOST_IP,
     OVERLAY,
     EndpointRequest,
@@ -52,6 +52,8 @@ from sampan.network.ports.publisher import PortPublisher, PortTarget
 
 log = logging.getLogger(__name__)
 
+NetworkObserver = Callable[[list[LocalNetwork]], None]
+
 
 class Sandbox(Struct):
     """One container's networking; it has its own namespace only if `path` exists."""
@@ -59,6 +61,7 @@ class Sandbox(Struct):
     path: Path
     endpoints: dict[str, SandboxEndpoint] = field(default_factory=dict)  # by network id
     view: DnsView = field(default_factory=DnsView)
+    on_networks: NetworkObserver | None = None
 
 
 class EndpointNotConnected(Internal):
@@ -329,31 +332,17 @@ class SandboxController:
         return PortTarget(v4.ipv4 if v4 else "", v6.ipv6 if v6 else "")
 
     def _refresh_view(self, netns: Sandbox) -> None:
-        """Recompute the networks, links and host names that the sandbox's resolver sees."""
-        networks = {
-            endpoint.network_id: endpoint.network_name for endpoint in netns.endpoints.values()
-        }
-        links = {
-            (endpoint.network_id, alias.lower()): name.lower()
-            for endpoint in netns.endpoints.values()
-            for name, alias in endpoint.links
-        }
-        has_egress = endpoints.find_gateway_endpoint(netns.endpoints.values()) is not None
-        netns.view = DnsView(networks, links, has_egress, self._list_host_names(netns))
+        """Recompute what the sandbox's resolver sees, and notify the observer of its networks."""
+        attached = list(netns.endpoints.values())
+        netns.view = make_dns_view(attached, self._table.get, self._find_host_address)
+        if netns.on_networks:
+            netns.on_networks(list(map(self._table.get, netns.endpoints)))
 
-    def _list_host_names(self, netns: Sandbox) -> dict[str, tuple[str, ...]]:
-        """Return the host's DNS names, each with its addresses on the container's first bridge.
-
-        The result of `find_host_address`, if any, replaces the gateways unless the network is
-        internal. Returns {} without a bridge network.
-        """
-        for endpoint in netns.endpoints.values():
-            network = self._table.get(endpoint.network_id)
-            if network.driver == BRIDGE:
-                gateways = tuple(pool.gateway for pool in network.enabled_pools if pool.gateway)
-                host_address = "" if network.internal else self._find_host_address()
-                return dict.fromkeys(HOST_NAMES, (host_address,) if host_address else gateways)
-        return {}
+    def watch_networks(self, container_id: str, observer: NetworkObserver) -> None:
+        """Pass the sandbox's networks to `observer`, now and after each change."""
+        netns = self._sandboxes[container_id]
+        observer(list(map(self._table.get, netns.endpoints)))
+        netns.on_networks = observer
 
     def rename(self, container_id: str, name: str) -> None:
         """Rename the container in DNS and in its endpoints, if any, except docker_gwbridge's."""

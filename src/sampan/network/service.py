@@ -19,7 +19,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import AlreadyExists, Unsupported
@@ -28,9 +27,10 @@ from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 from sampan.linux.namespaces import NetnsFactory
 from sampan.linux.tcp_counters import TcpCounters, read_tcp_counters
-from sampan.network.bridge.sandbox import open_socket
+from sampan.network.bridge.sandbox import NewSandbox, open_socket
 from sampan.network.dns.resolvers import DnsSockets, Resolvers, ResolverSettings, ShareAnswer
 from sampan.network.dns.table import NameTable
+from sampan.network.egress.sandboxes import RestrictedSandboxes
 from sampan.network.endpoints import list_container_names
 from sampan.network.model import (
     BRIDGE,
@@ -58,18 +58,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
-
-
-class NewSandbox(Struct, frozen=True):
-    """The options for a new network namespace; `dns` are the container's own servers.
-
-    With `iptables_visible`, iptables-save in it shows Docker's DNS rules. `factory` creates the
-    namespace if a user namespace other than the host's must own it.
-    """
-
-    dns: Sequence[str] = ()
-    iptables_visible: bool = False
-    factory: NetnsFactory | None = None
 
 
 def _open_rootless_namespaces(netns: Path) -> "RootlessNamespaces":
@@ -120,6 +108,10 @@ class NodeNetworking:
         self._applier = Applier(
             call=self._call, overlays=parts.overlays, mesh=parts.mesh, relays=self._relays
         )
+        host = self._rootless.host if self._rootless else parts.netlink
+        self.egress = RestrictedSandboxes(
+            parts.controller, self.resolvers, self._call, host, self._settings.dns
+        )
         self._started = True
         await self._call(parts.start)
         parts.repairer.start()
@@ -150,6 +142,7 @@ class NodeNetworking:
             await self._parts.repairer.aclose()
             await self._relays.aclose()
             await self.resolvers.aclose()
+            await self.egress.aclose()
             await self._call(self._parts.close, remove=remove)
         self._thread.close()
 
@@ -270,6 +263,7 @@ class NodeNetworking:
         Also notifies the overlay attacher, and removes unused overlays that the swarm has dropped.
         """
         await self.resolvers.forget(container_id)
+        await self.egress.release(container_id)
         await self._relays.stop(container_id)
         await self._call(self._destroy_sandbox, container_id)
         if self.attacher:

@@ -19,6 +19,7 @@ from sampan.lib.ids import shorten_id
 from sampan.lib.units import NANOS
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder import facts
+from sampan.recorder.egress.destinations import RecentBlocks
 from sampan.recorder.exits import (
     ATTRIBUTION_WINDOW_NS,
     SIGKILL_EXIT_CODE,
@@ -127,6 +128,7 @@ class EventTranslator:
         self._job_exits: dict[str, RecordedFact] = {}  # of each job's last container
         self._health_checked: set[str] = set()  # updates' new containers that had a health check
         self._evidence: dict[str, Sequence[EvidenceNote]] = {}  # for each container's next failure
+        self._blocks = RecentBlocks()
         self.environments = EnvironmentTracker()
 
     def translate(self, note: EventNote) -> FactEntry | None:
@@ -141,6 +143,7 @@ class EventTranslator:
             is_quiet = event.attributes.get("alerts") == "false"
             is_update = event.action == "update_failed"
             return FactEntry(fact, is_quiet, is_swarm_update=is_update) if fact else None
+        self._blocks.track(event)
         if event.action == "stop_timed_out":
             self._stop_timeouts[container.id] = note
             return None
@@ -180,7 +183,7 @@ class EventTranslator:
         if note.run_exit and container.kind is JOB_RUN:
             self._job_exits[subject] = fact
         return FactEntry(
-            fact,
+            self._blocks.annotate(fact, container),
             self._is_quiet(container, fact, note),
             note.run_exit.lines if note.run_exit else None,
             is_down=is_update and bool(event.attributes.get("down")),

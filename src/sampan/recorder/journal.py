@@ -24,6 +24,7 @@ from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.recorder import trimming
 from sampan.recorder.alerts import is_message_key
+from sampan.recorder.egress.destinations import store_destinations
 from sampan.recorder.event_translator import (
     EventTranslator,
     FactEntry,
@@ -140,6 +141,8 @@ class RecorderJournal:
                     entries.append(entry)
             except Exception:  # one bad note must not drop the others
                 log.exception(fields("recorder.note_lost", action=event.action))
+        with suppress(Unavailable):  # a destination in use is reported again
+            store_destinations(self.store, notes)
         excess_bytes = sum(map(_measure_row, self._events)) - self._settings.max_bytes // 4
         while excess_bytes > 0:
             excess_bytes -= _measure_row(self._events.popleft())

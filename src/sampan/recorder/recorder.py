@@ -148,7 +148,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         end = note.run_exit
         can_wait = note.container.auto_remove if note.container else event.number
         is_failure = end.status.code and not end.is_requested if end else not event.number
-        if event.action == "wait":  # sent for each foreground run
+        if event.action in {"wait", "egress_seen"}:  # sent for each foreground run or destination
             is_failure = False
         if (
             len(self.events.notes) > _MAX_PENDING_NOTES

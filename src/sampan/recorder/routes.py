@@ -7,6 +7,7 @@
                                                       with `removed=1` only of removed containers
     GET /sampan/history/log?name=&number=             a run's saved log lines; by default the last
     GET /sampan/load?name=&since=&until=&points=      `name` repeats; without it, all subjects
+    GET /sampan/egress?name=                          destinations (wire/recorder/egress.py)
     GET, POST, DELETE /sampan/alerts?id=              receivers;  POST /sampan/alerts/test?id=
     POST /sampan/alerts/dismiss?name=                 dismisses a problem
 
@@ -60,6 +61,7 @@ class RecorderRouter(BaseComponent, kw_only=True):
             json_route("GET /sampan/history/log", self._read_log),
             EngineRoute("GET", "/sampan/logs", self._send_logs),
             EngineRoute("GET", "/sampan/load", self._get_load),
+            json_route("GET /sampan/egress", self._get_egress),
             json_route("GET /sampan/alerts", lambda _: alerts.describe()),
             json_route("POST /sampan/alerts", with_body(ReceiverRequest, add), 201),
             json_route("DELETE /sampan/alerts", lambda call: alerts.remove(call.text("id")), 204),
@@ -155,6 +157,14 @@ class RecorderRouter(BaseComponent, kw_only=True):
             timeline = swarm.extend_timeline(timeline, since_s)
         limit = max(1, call.integer("limit") or 200)
         return replace(timeline, Facts=timeline.Facts[-limit:], IsGuess=is_guess)
+
+    async def _get_egress(self, call: EngineCall) -> object:
+        from sampan.recorder.egress.report import report_egress
+
+        subject = await self._find_subject(call.text("name"), call.text("directory"))
+        if subject.endswith("/"):
+            raise InvalidArgument(f"{subject[:-1]} is a project: name one of its services")
+        return await report_egress(self.recorder, subject)
 
     async def _read_log(self, call: EngineCall) -> object:
         """Return the saved log lines of record `number`, or of the last run of `name`."""

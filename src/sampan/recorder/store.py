@@ -5,6 +5,7 @@
     samples    the load, summed into slots of a minute, ten minutes and an hour
     state      open problems and queued messages
     requests   each domain's requests, in slots like the samples
+    egress     each subject's destinations, with their latest status and time
     marks      what the watches remember: the last boot, and the sites that were once healthy
 
 Containers don't depend on this file, so every failure raises `Unavailable`, which the recorder
@@ -57,6 +58,7 @@ COMMIT
 # Releases that don't know these tables ignore them, so the schema version is unchanged.
 _OPTIONAL_SCHEMA = """
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS egress (subject, host, port, status, last, UNIQUE (subject, host, port));
 CREATE TABLE IF NOT EXISTS requests (step, slot, domain, count, errors, milliseconds,
     PRIMARY KEY (step, slot, domain)) WITHOUT ROWID
 """

@@ -38,6 +38,7 @@ def expire(
     oldest_s = now_s - settings.keep_s
     with store.transaction() as connection:
         connection.execute("DELETE FROM records WHERE time < ?", (oldest_s,))
+        connection.execute("DELETE FROM egress WHERE last < ?", (oldest_s,))
         # These were written while the clock was ahead: restart their retention period.
         connection.execute("UPDATE records SET time = ?1 WHERE time > ?1 + 60", (now_s,))
         for step_s, retention_s in RETENTION_BY_STEP_S.items():

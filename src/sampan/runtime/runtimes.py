@@ -152,6 +152,15 @@ def read_version(path: str) -> str:
     return tokens[2] if len(tokens) > 2 and tokens[1] == "version" else ""
 
 
+def uses_host_kernel(path: str) -> bool:
+    """Return whether the runtime is or wraps crun or runc, unlike gVisor and Kata."""
+    name = Path(path).name
+    if name in {"crun", "runc", "krun"}:  # crun starts a virtual machine if it is named krun
+        return name != "krun"
+    lines = _query_runtime(path, "--version").splitlines()
+    return any(line.startswith(("crun version", "runc version")) for line in lines)
+
+
 def has_systemd_support(path: str) -> bool:
     """Return whether the runtime has the systemd cgroup driver; crun may be built without."""
     output = _query_runtime(path, "--version")

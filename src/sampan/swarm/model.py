@@ -118,6 +118,7 @@ class NodeDescription(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     engine_labels: dict[str, str] = {}
     plugins: tuple[NodePlugin, ...] = ()
     encryption_key: str = ""  # public, for encrypted networks; "" if unsupported
+    features: tuple[str, ...] = ()  # wire/extensions/features.py; none before 0.4.0
 
 
 class NodeTls(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -19,8 +19,9 @@ from sampan.lib.units import NANOS
 from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
 from sampan.wire.extensions import labels as table
+from sampan.wire.extensions.features import EGRESS_ALLOWLISTS
 from sampan.wire.extensions.labels import read_labels
-from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec
+from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec, TaskSpec
 
 SCHEDULE = "org.sampan.schedule"
 TIMEZONE = "org.sampan.schedule.timezone"
@@ -239,6 +240,12 @@ def check_labels(spec: ServiceSpec) -> None:
     _parse_scaling(spec)
     if _parse_rebalance_ns(spec) and spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can be rebalanced")
+
+
+def list_required_features(task: TaskSpec) -> dict[str, str]:
+    """Return the engine features that a task needs, each with the label that needs it."""
+    labels = read_labels(task.ContainerSpec.Labels if task.ContainerSpec else None)
+    return {EGRESS_ALLOWLISTS: table.EGRESS} if table.EGRESS in labels else {}
 
 
 def check_socket_bypasses(spec: ServiceSpec, previous: ServiceSpec | None = None) -> None:

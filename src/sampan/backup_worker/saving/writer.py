@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from sampan.backup_worker import retention
 from sampan.backup_worker.dumps import PlannedDump, plan_ephemeral_dumps, read_dump
 from sampan.backup_worker.groups import plan_index, warn_about_omissions
-from sampan.backup_worker.model import SavedGroup, check_format, encode_index
+from sampan.backup_worker.model import SavedGroup, check_format, choose_format, encode_index
 from sampan.backup_worker.output import send
 from sampan.backup_worker.restic import ResticSnapshot
 from sampan.backup_worker.saving.changes import FirstScan
@@ -330,6 +330,7 @@ class BackupWriter:
         index = self._index
         problems = self._session.problems
         index.problems = problems
+        index.version = choose_format(index.definitions)
         index.settings = replace(self._session.settings, repository="", key="", environment={})
         emptied = [f"emptied {name}" for name in [*outcome.emptied, *outcome.dropped]]
         serials = (int(snapshot.tag_values.get("serial", 0)) for snapshot in self._engine_snapshots)

@@ -15,6 +15,7 @@ from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.instructions import Arg
 from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.oci.platform import Platform
+from sampan.wire.extensions.labels import EGRESS_ARGUMENT
 
 PROXY_VARIABLES = frozenset(
     name
@@ -28,7 +29,7 @@ _BUILDER_ARGUMENTS = frozenset(
     {
         *("BUILDKIT_CACHE_MOUNT_NS", "BUILDKIT_CONTEXT_KEEP_GIT_DIR", "BUILDKIT_DOCKERFILE_CHECK"),
         *("BUILDKIT_INLINE_CACHE", "BUILDKIT_MULTI_PLATFORM", "BUILDKIT_SANDBOX_HOSTNAME"),
-        *("BUILDKIT_SYNTAX", EPOCH_ARGUMENT),
+        *("BUILDKIT_SYNTAX", EPOCH_ARGUMENT, EGRESS_ARGUMENT),
     }
 )
 

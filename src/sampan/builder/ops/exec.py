@@ -105,6 +105,8 @@ class RunOp(BaseComponent):
             extra["step_network"] = program.network
         if program.keyed_hostname:
             extra["hostname"] = program.keyed_hostname
+        if self.tools.egress:
+            extra["egress"] = self.tools.egress
         extra |= program.keyed_overrides
         if program.exit_codes != {0}:
             extra["exit_codes"] = sorted(program.exit_codes)

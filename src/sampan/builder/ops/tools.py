@@ -24,6 +24,7 @@ class StepTools(Struct, frozen=True, kw_only=True):
     hostname: str
     step_mounts: StepMounts
     entitlements: frozenset[str]
+    egress: str = ""  # the allowlist of all steps
 
     async def commit(
         self, state: ImageState, layer: NewLayer | None, record: StepRecord

@@ -16,6 +16,7 @@ from sampan.cli.building.limits import list_limits
 from sampan.cli.building.sources import LocalSources
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
+from sampan.client.access_labels import require_egress_support
 from sampan.client.buildkit.layout import find_cache
 from sampan.client.buildkit.session import ExportTarget
 from sampan.lib.text.flags import Flags
@@ -156,6 +157,9 @@ def _list_build_args(context: Context, flags: Flags) -> dict[str, str]:
         name, equals, value = item.partition("=")
         if equals or name in os.environ:
             arguments[name] = value if equals else os.environ[name]
+        elif name == "SAMPAN_EGRESS":  # the engine refuses an empty list
+            arguments[name] = ""
+    require_egress_support(context.client, arguments)
     for name, value in context.config.get_proxy_variables(context.client.endpoint.address).items():
         arguments.setdefault(name, value)
     if epoch := context.environment.get(EPOCH_VARIABLE, ""):

@@ -38,6 +38,7 @@ from sampan.takeover.settings import (
     read_settings,
     write_settings,
 )
+from sampan.wire.extensions.labels import EGRESS, read_labels
 
 DOCKER_HOST = "unix:///run/docker.sock"
 DOCKER_SETTINGS_PATH = "/etc/docker/daemon.json"
@@ -170,6 +171,13 @@ def migrate_from_docker(context: Context, flags: Flags) -> int:
     ):
         return 1
     return _report_outcome(progress, failed, "Everything runs here now.", "--from-docker")
+
+
+def _warn_of_lost_allowlists(context: Context, client: Client) -> None:
+    for container in client.get("/containers/json", [("all", "1")]):
+        if EGRESS in read_labels(container["Labels"]):
+            name = container["Names"][0].removeprefix("/")
+            context.err(f"WARNING: {name} loses its egress allowlist, which dockerd ignores\n")
 
 
 def _confirm(context: Context, flags: Flags, question: str) -> bool:
@@ -338,6 +346,8 @@ def migrate_back_to_docker(context: Context, flags: Flags) -> int:
         "This will stop this engine's containers, disable the engine, copy all changes to\n"
         "Docker's volumes and containers, and run everything on dockerd again."
     )
+    if stage is not TakeOverStage.RETURNING:
+        _warn_of_lost_allowlists(context, sampan_client)
     if stage is not TakeOverStage.RETURNING and not _confirm(context, flags, question):
         return 0
     # `is_handed_back` is set once all changes have been copied back to Docker.

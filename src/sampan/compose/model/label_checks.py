@@ -12,6 +12,7 @@ from sampan.wire.extensions.labels import (
     CONTAINER,
     DOMAIN,
     DOMAIN_LOGIN,
+    EGRESS,
     KNOWN_LABELS,
     MISPLACED,
     NETWORK,
@@ -69,8 +70,9 @@ def make_misplaced_label(project: Project, service: ComposeService) -> dict[str,
 
     Checks `deploy.labels` and the service's `x-sampan`, and the project's if the service mounts a
     socket or has a domain. A correctly placed label wins. Raises InvalidArgument for a misplaced
-    login label, which no older container relies on.
+    login label, which no older container relies on, and for a misplaced egress label.
     """
+    check_egress_placement(project, service)
     service_keys = set(map(normalize_word, service.labels))
     deploy_keys = service.deploy.labels if service.deploy else {}
     location = find_misplacement(DOMAIN_LOGIN, deploy_keys, service.extensions)
@@ -87,6 +89,22 @@ def make_misplaced_label(project: Project, service: ComposeService) -> dict[str,
     if not location and any("sock" in volume.source for volume in service.volumes):
         location = find_misplacement(SOCKET, (), project.extensions)
     return {MISPLACED: location} if location else {}
+
+
+def check_egress_placement(project: Project, service: ComposeService) -> None:
+    """Raise InvalidArgument for an egress allowlist in a section where it would be ignored."""
+    build_keys = service.build.labels if service.build else ()
+    deploy_keys = service.deploy.labels if service.deploy else ()
+    location = (
+        find_misplacement(EGRESS, deploy_keys, service.extensions)
+        or find_misplacement(EGRESS, (), project.extensions)
+        or ("build.labels" if EGRESS in map(find_access_label, build_keys) else "")
+    )
+    if location and EGRESS not in map(normalize_word, service.labels):
+        raise InvalidArgument(
+            f'service "{service.name}": label {EGRESS} restricts nothing under {location}',
+            hint="move it to the service's own labels",
+        )
 
 
 def find_misplacement(

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Protocol
 
-from sampan.client.access_labels import require_access_label_support
+from sampan.client.access_labels import require_access_label_support, require_egress_support
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.apply import ApplyOptions, PlanExecutor
 from sampan.compose.apply.changes import ProjectChanges
@@ -22,6 +22,8 @@ from sampan.compose.apply.conditions import (
 from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress
 from sampan.compose.apply.translate import check_supported, get_service_image_name
+from sampan.compose.load.start_hooks import list_hook_containers
+from sampan.compose.model.label_checks import check_egress_placement
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import (
     is_atomic,
@@ -106,6 +108,9 @@ class Convergence:
             check_supported(service)
             read_update_settings(self._project, service)
             require_access_label_support(self._api.client, service.labels)
+            check_egress_placement(self._project, service)
+            for hook in list_hook_containers(service):
+                require_egress_support(self._api.client, hook.labels)
         services = self._project.services.values()
         references = [get_service_image_name(self._project, service) for service in services]
         references += [image for service in services for image in list_auxiliary_images(service)]

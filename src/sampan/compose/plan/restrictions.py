@@ -2,9 +2,11 @@
 
 from collections.abc import Mapping, Sequence
 
+from sampan.wire.extensions.egress import describe_egress_loss
 from sampan.wire.extensions.labels import (
     DOMAIN,
     DOMAIN_LOGIN,
+    EGRESS,
     INCLUDED_SOCKET_LEVELS,
     SOCKET,
     read_labels,
@@ -18,7 +20,7 @@ _WILDCARD_ADDRESSES = frozenset(("", "0.0.0.0", "::"))
 def list_weakened_labels(current: Mapping[str, str], previous: Mapping[str, str]) -> list[str]:
     """Describe the access that the previous labels allow and the current labels deny.
 
-    Checks the site's password, restored logins and the socket access level.
+    Checks the site's password, restored logins, the socket access level and the egress allowlist.
     """
     current = read_labels(current)
     previous = read_labels(previous)
@@ -32,6 +34,8 @@ def list_weakened_labels(current: Mapping[str, str], previous: Mapping[str, str]
     if _is_socket_widened(current, previous):
         level = previous.get(SOCKET, "unrestricted, if it mounts one")
         warnings.append(f"its socket access level becomes {level}")
+    if loss := describe_egress_loss(current.get(EGRESS), previous.get(EGRESS)):
+        warnings.append(loss)
     return warnings
 
 

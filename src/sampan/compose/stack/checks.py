@@ -1,7 +1,9 @@
 """The checks of a whole stack that `stack deploy` runs before it changes anything."""
 
+from sampan.client.access_labels import require_egress_support
 from sampan.client.api import Client
 from sampan.client.exchange import quote
+from sampan.compose.model.label_checks import check_egress_placement
 from sampan.compose.model.model import Project
 from sampan.compose.stack.objects import list_file_specs, list_missing_networks, list_stack_objects
 from sampan.compose.stack.spec import make_service_spec
@@ -15,6 +17,9 @@ def check_stack(client: Client, project: Project, *, prune: bool) -> None:
 
     The engine's rules are checked only if the engine supports that.
     """
+    for service in project.services.values():
+        check_egress_placement(project, service)
+        require_egress_support(client, service.labels)
     list_missing_networks(client, project)  # raises for an unusable external network
     own_files = {
         kind: {spec["Name"] for spec in list_file_specs(project, kind)}

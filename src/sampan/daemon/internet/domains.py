@@ -1,10 +1,11 @@
 """The wiring of domains, whose modules are loaded when a container has one."""
 
-from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
+from sampan.daemon.internet.misplaced_labels import read_misplaced_label
 from sampan.engine.domains.routes import list_routes
 from sampan.engine.domains.settings import parse_settings
 from sampan.engine.domains.targets import DomainTargets
@@ -25,14 +26,9 @@ _REPLICA_ACTIONS = ("die", "stop", "pause", "unpause", "health_status", *_CONFIG
 
 
 def make_domain_targets(core: Core) -> DomainTargets:
-    return DomainTargets(**core.shared, find_misplaced_login=_find_misplaced_label)
-
-
-def _find_misplaced_label(files: Sequence[str], service: str) -> str:
-    """Return the wrong key under which the Compose files set the domain login label, or ""."""
-    from sampan.daemon.internet.misplaced_labels import read_misplaced_label  # loads YAML
-
-    return read_misplaced_label(files, service, DOMAIN_LOGIN)
+    return DomainTargets(
+        **core.shared, find_misplaced_login=partial(read_misplaced_label, label=DOMAIN_LOGIN)
+    )
 
 
 class DomainWiring:

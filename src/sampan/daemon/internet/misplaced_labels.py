@@ -4,27 +4,37 @@ import os
 import stat
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from sampan.compose.load.text import decode_yaml_text
-from sampan.compose.load.yamltree import YamlDocument, read_documents
-from sampan.compose.model.label_checks import find_misplacement
 from sampan.errors import SampanError
+from sampan.wire.extensions.labels import EGRESS
+
+if TYPE_CHECKING:
+    from sampan.compose.load.yamltree import YamlDocument
 
 _MAX_FILE_BYTES = 1 << 20
 
 
-def read_misplaced_label(files: Sequence[str], service: str, label: str) -> str:
+def read_misplaced_label(
+    files: Sequence[str], service: str, label: str, keyword: bytes = b""
+) -> str:
     """Return the wrong key under which the service has `label`, or "".
 
     Blocks. A later file's finding wins, and a `!reset` of `deploy.labels` clears earlier ones.
     `include`, `extends` and interpolation are not applied. Missing or invalid files are skipped,
-    because the client may have run on another host.
+    because the client may have run on another host. So are files without the `keyword`, which
+    saves loading the YAML parser.
     """
     wrong_key = ""
     for name in files:
         with suppress(OSError, ValueError, SampanError):
-            for document in read_documents(decode_yaml_text(_read_regular_file(name), name), name):
+            content = _read_regular_file(name)
+            if not wrong_key and keyword not in content.lower():
+                continue
+            from sampan.compose.load.text import decode_yaml_text
+            from sampan.compose.load.yamltree import read_documents
+
+            for document in read_documents(decode_yaml_text(content, name), name):
                 if _resets_labels(document, service):
                     wrong_key = ""
                 wrong_key = _find_in_tree(document.tree, service, label) or wrong_key
@@ -44,7 +54,7 @@ def _read_regular_file(name: str) -> bytes:
         os.close(path_fd)
 
 
-def _resets_labels(document: YamlDocument, service: str) -> bool:
+def _resets_labels(document: "YamlDocument", service: str) -> bool:
     """Return whether the document resets the service's `deploy.labels`, a parent or a child."""
     labels = ("services", service, "deploy", "labels")
     return any(tuple(path[:4]) == labels[: len(path)] for path in document.resets)
@@ -52,10 +62,15 @@ def _resets_labels(document: YamlDocument, service: str) -> bool:
 
 def _find_in_tree(tree: object, service: str, label: str) -> str:
     """Return the wrong key under which the service has `label` in one document, or ""."""
+    from sampan.compose.model.label_checks import find_misplacement
+
     definition = _get_mapping(_get_mapping(tree, "services"), service)
     labels = _get_mapping(definition, "deploy").get("labels")
     keys = [str(entry) for entry in labels] if isinstance(labels, list | dict) else []
-    return find_misplacement(label, [key.partition("=")[0] for key in keys], definition)
+    wrong_key = find_misplacement(label, [key.partition("=")[0] for key in keys], definition)
+    if label == EGRESS and isinstance(tree, dict):  # any service may be meant
+        return wrong_key or find_misplacement(label, (), tree)
+    return wrong_key
 
 
 def _get_mapping(tree: object, key: str) -> Mapping[str, Any]:

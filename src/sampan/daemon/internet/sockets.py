@@ -1,8 +1,9 @@
 """The wiring of restricted sockets, and of the ordinary socket's mounts in containers."""
 
-from collections.abc import Sequence
+from functools import partial
 
 from sampan.daemon.core import Core
+from sampan.daemon.internet.misplaced_labels import read_misplaced_label
 from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.events import EngineEvent
 from sampan.engine.findings import ProblemWatch
@@ -19,19 +20,14 @@ def make_container_sockets(
 ) -> ContainerSockets:
     """Create the container socket feature, and register its problem watch."""
     exemptions = SocketExemptions(
-        **core.shared, full_sockets=listeners.full_sockets, read_misplaced=_find_misplaced_label
+        **core.shared,
+        full_sockets=listeners.full_sockets,
+        read_misplaced=partial(read_misplaced_label, label=SOCKET),
     )
     core.events.watches.append(ProblemWatch("sockets", exemptions.list_findings))
     return ContainerSockets(
         **core.shared, listeners=listeners, remapping=remapping, exemptions=exemptions
     )
-
-
-def _find_misplaced_label(files: Sequence[str], service: str) -> str:
-    """Return the wrong key under which the Compose files set the socket label, or ""."""
-    from sampan.daemon.internet.misplaced_labels import read_misplaced_label  # loads YAML
-
-    return read_misplaced_label(files, service, SOCKET)
 
 
 async def open_sockets(core: Core, container_sockets: ContainerSockets) -> HostSockets:

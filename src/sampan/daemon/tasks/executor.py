@@ -22,6 +22,7 @@ from sampan.swarm.agent.executor import TaskController
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import Node, NodeDescription, NodePlugin, Task
 from sampan.swarm.networkstate import NodeNetworks
+from sampan.wire.extensions.features import FEATURES
 from sampan.wire.services import ResourceAmounts
 from sampan.wire.system import Info
 
@@ -42,7 +43,7 @@ class EngineExecutor(BaseComponent):
     async def describe(self) -> NodeDescription:
         """Describe this node to the managers, with its network encryption key."""
         key = await self.engine.network.ensure_encryption_key()
-        return replace(describe_engine(self.system.info()), encryption_key=key)
+        return replace(describe_engine(self.system.info()), encryption_key=key, features=FEATURES)
 
     async def configure(self, node: Node) -> None:
         """Remember this node's record as the managers last sent it."""

@@ -22,6 +22,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from sampan.builder.egress import get_allowlist_text
 from sampan.builder.executor import (
     ExecStep,
     InteractiveContainer,
@@ -33,7 +34,12 @@ from sampan.builder.executor import (
 from sampan.builder.parallelism import StepSlots
 from sampan.engine.builds.insecure_devices import list_insecure_devices
 from sampan.engine.builds.monitored_containers import BuildTasks, MonitoredContainer
-from sampan.engine.builds.network import BuildNetwork, GetContainerPid, StepNetwork
+from sampan.engine.builds.network import (
+    BuildNetwork,
+    GetContainerPid,
+    StepNetwork,
+    check_restrictable,
+)
 from sampan.engine.builds.step_output import OutputPump
 from sampan.engine.builds.userns_mounts import StepUsernsMounts, unmount_and_remove
 from sampan.engine.containers.create.validate import parse_extra_host
@@ -108,6 +114,7 @@ class BuildExecutor:
         self._private_cgroupns = private_cgroupns
         self._hierarchies = HierarchyMounts()
         runtime = runtimes.get("")
+        self._runtime_path = runtime.path
         self._tasks = BuildTasks(tasks=tasks, runtime=runtime, workers=workers, root=root / "tasks")
         self._make_runtime = partial(RuntimeProgram, runtime.path, runtime.args, root, workers)
         self._runtime = self._make_runtime()
@@ -131,7 +138,7 @@ class BuildExecutor:
             await self._workers.run(unmount_and_remove, directory)
 
     @asynccontextmanager
-    async def _open_session(self, host: HostSettings) -> AsyncIterator[StepSession]:
+    async def _open_session(self, host: HostSettings) -> AsyncIterator["_Session"]:
         """Yield a session whose network is created on first use, and removed on exit."""
         make_netns = self._userns.create_netns if self._userns else None
         network = BuildNetwork(self._networks, host, self._get_pid, make_netns)
@@ -139,6 +146,14 @@ class BuildExecutor:
             yield _Session(self, host, network)
         finally:
             await network.close()
+
+    async def run_restricted(self, step: ExecStep, host: HostSettings, output: OnOutput) -> int:
+        """Run a step in a sandbox of its own, so that its output can name what was blocked."""
+        async with self._open_session(_merge_step_settings(host, step.overrides)) as session:
+            code = await self.run(step, host, session.network, output)
+        if report := session.network.describe_egress():
+            await output(report.encode(), False)
+        return code
 
     async def run(
         self, step: ExecStep, host: HostSettings, network: BuildNetwork, output: OnOutput
@@ -266,6 +281,8 @@ class BuildExecutor:
         Blocks. Resolves the user in the step's rootfs, and gives HOME and HOSTNAME defaults. A
         privileged step gets BuildKit's devices, except in a user namespace.
         """
+        if get_allowlist_text(host):
+            check_restrictable(host, step.network, self._runtime_path)
         user = resolve_user(step.rootfs, step.user)
         hostname = _choose_hostname(step)
         env = {"HOME": user.home, "HOSTNAME": hostname, **step.env}
@@ -408,6 +425,8 @@ class _Session(Struct, frozen=True):
         """
         # A frontend waits for the steps that it starts, so holding a slot could deadlock.
         async with self.executor.slots.acquire() if step.stdio_handler is None else nullcontext():
+            if get_allowlist_text(self.host):
+                return await self.executor.run_restricted(step, self.host, output)
             return await self.executor.run(step, self.host, self.network, output)
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[InteractiveContainer]:

@@ -9,13 +9,16 @@ import asyncio
 import os
 import stat
 from collections.abc import Callable, Mapping
+from itertools import starmap
 from pathlib import Path
 
 from msgspec import Struct, field
 
+from sampan.builder.egress import get_allowlist_text
 from sampan.engine.containers.create.validate import resolve_extra_hosts
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.networking import get_running_target
+from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import random_id, shorten_id
 from sampan.linux.beneath import open_beneath
@@ -30,7 +33,10 @@ from sampan.network.model import (
     NoSuchNetwork,
 )
 from sampan.network.service import NodeNetworking
+from sampan.runtime.runtimes import uses_host_kernel
 from sampan.wire.containers import HostSettings
+from sampan.wire.extensions.egress import BLOCKED, UNLISTED, format_destination, parse_allowlist
+from sampan.wire.extensions.labels import EGRESS_ARGUMENT
 
 _HOST_HOSTS_FILE = Path("/etc/hosts")
 _CONTAINER_PREFIX = "container:"
@@ -80,6 +86,8 @@ class BuildNetwork:
         self._step_network: StepNetwork | None = None
         self._has_sandbox = False
         self._lock = asyncio.Lock()
+        self._host = host
+        self._destinations: dict[str, set[tuple[str, int]]] = {BLOCKED: set(), UNLISTED: set()}
 
     async def join(self, step_mode: str = "") -> StepNetwork:
         """Return the network of a step; the first call creates the sandbox that all steps share.
@@ -153,13 +161,51 @@ class BuildNetwork:
         # Set first, so that `close` also removes a partly created sandbox.
         self._has_sandbox = True
         path = await self._networks.create_sandbox(self._sandbox_id, factory=self._make_netns)
+        if allowlist := get_allowlist_text(self._host):
+            await self._restrict(allowlist)
         if network is None:
             return StepNetwork(str(path))
         name = f"build-{shorten_id(self._sandbox_id)}"
         request = EndpointRequest(network.id)
         endpoint = await self._networks.join(self._sandbox_id, name, request)
         addresses = tuple(text for text in (endpoint.ipv4, endpoint.ipv6) if text)
-        return StepNetwork(str(path), addresses, network.user_defined)
+        return StepNetwork(str(path), addresses, network.user_defined or bool(allowlist))
+
+    async def _restrict(self, allowlist: str) -> None:
+        from sampan.network.egress.monitor import MAX_REPORTS, EgressPolicy
+
+        def record(host: str, port: int, status: str) -> None:
+            if status in self._destinations and len(self._destinations[status]) < MAX_REPORTS:
+                self._destinations[status].add((host, port))
+
+        hosts = resolve_extra_hosts(self._host.ExtraHosts or (), self._networks.list_host_gateways)
+        policy = EgressPolicy(parse_allowlist(allowlist), record, hosts)
+        await self._networks.egress.restrict(self._sandbox_id, policy)
+
+    def describe_egress(self) -> str:
+        """Return lines that name the blocked and the unlisted destinations. Call after `close`."""
+        lines = []
+        for status, destinations in self._destinations.items():
+            if entries := ",".join(starmap(format_destination, sorted(destinations))):
+                lines.append(f"{EGRESS_ARGUMENT}: {status} {entries}\n")
+        return "".join(lines)
+
+
+def check_restrictable(host: HostSettings, step_mode: str, runtime_path: str) -> None:
+    """Raise InvalidArgument if a step with an egress allowlist could bypass it. Blocks."""
+    mode = step_mode or host.NetworkMode
+    if mode == HOST or mode.startswith(_CONTAINER_PREFIX):
+        bypass = f"--network={mode}"
+    elif host.Privileged:
+        bypass = "--security=insecure"
+    elif not uses_host_kernel(runtime_path):
+        bypass = "a default runtime other than crun or runc"
+    else:
+        return
+    raise InvalidArgument(
+        f"the step could bypass its egress allowlist with {bypass}: "
+        f"remove that or {EGRESS_ARGUMENT}"
+    )
 
 
 def _read_beneath(root: Path, path: str) -> str:

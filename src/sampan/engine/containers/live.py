@@ -52,6 +52,8 @@ class LiveContainers:
         self.starts = StartTracker()
         self.tasks: dict[ContainerId, ContainerTask] = {}
         # Awaited before a run gets a signal that is meant to stop it; they must not raise.
+        # Runs that an earlier release started with an egress label: their pids by container ID.
+        self.unenforced_egress: dict[str, int] = {}
         self.stop_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
         # Awaited before a client's `stop`, `kill` or `rm` acts; they must not raise.
         self.stop_request_observers: list[Callable[[ContainerId], Awaitable[None]]] = []

@@ -31,10 +31,11 @@ from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
 from sampan.runtime.state import derive_state
 from sampan.wire.containers import ContainerConfig, CreateRequest, EndpointSettings, HostSettings
-from sampan.wire.extensions.labels import read_labels
+from sampan.wire.extensions.labels import EGRESS, read_labels
 from sampan.wire.projects.replacement import DataOutcome
 
 RECORD_VERSION = 1
+EGRESS_RECORD_VERSION = 2  # a release that ignores the allowlist must not start the container
 
 HEALTH_NONE = "none"
 HEALTH_STARTING = "starting"
@@ -295,6 +296,8 @@ def make_event_attributes(container: Container, **extra: str) -> dict[str, str]:
 
 def encode(container: Container) -> bytes:
     """Return the record's stored form: JSON, with paths and IP addresses as strings."""
+    if EGRESS in container.control_labels:
+        container = replace(container, version=EGRESS_RECORD_VERSION)
     return msgspec.json.encode(container, enc_hook=str)
 
 
@@ -305,7 +308,7 @@ class _RecordHeader(Struct):
 def decode(body: bytes) -> Container:
     """Decode a stored record. Raises Unsupported if a newer version has written it."""
     version = msgspec.json.decode(body, type=_RecordHeader).version
-    if version > RECORD_VERSION:
+    if version > EGRESS_RECORD_VERSION:
         raise Unsupported(
             f"a container's record was written by a newer version of Sampan (format {version})",
             hint="upgrade, or use another --data-root",

@@ -16,7 +16,9 @@ from sampan.store.metadata import Documents
 from sampan.wire import codec
 from sampan.wire.buildkit.protobuf import Message, decode, encode, message, text
 from sampan.wire.containers import CreateRequest
+from sampan.wire.extensions.egress_formats import add_format_line, strip_format_line
 
+EGRESS_FORMAT = 2  # of a job with an egress allowlist
 MAX_RETAINED_HISTORIES = 1000  # of removed jobs: each `compose run` of a job leaves one
 
 
@@ -40,7 +42,8 @@ class JobStore(Struct, frozen=True):
         records = []
         for key in self.documents.list_ids("job/"):
             with suppress(NotFound):  # removed meanwhile
-                records.append(decode(JobRecord, self.documents.get(key)))
+                body = strip_format_line(self.documents.get(key), EGRESS_FORMAT)
+                records.append(decode(JobRecord, body))
         return records
 
     def list_images(self) -> list[str]:
@@ -61,7 +64,7 @@ class JobStore(Struct, frozen=True):
 
     def save(self, record: JobRecord) -> None:
         """Store the job and its latest run in one write."""
-        bodies = {f"job/{record.job.id}": encode(record)}
+        bodies = {f"job/{record.job.id}": add_format_line(encode(record), EGRESS_FORMAT)}
         if run := record.job.latest_run:
             bodies[f"run/{run.job_id}/{run.iteration:012}/{run.id}"] = encode(run)
         self.documents.put_many(bodies)

@@ -91,7 +91,7 @@ def list_bypasses(
     if SOCKET in labels:
         if source := find_proc_mount(inputs.plans):
             bypasses.append(make_proc_bypass(source))
-        if setting := _find_kernel_access(inputs.host):
+        if setting := find_kernel_access(inputs.host):
             text = (
                 f"label {SOCKET} can't restrict a container "
                 f"that could become root through {setting}"
@@ -125,7 +125,7 @@ def find_proc_mount(plans: Sequence[MountPlan]) -> str:
     return ""
 
 
-def _find_kernel_access(host: HostSettings) -> str:
+def find_kernel_access(host: HostSettings) -> str:
     """Return the option that exposes kernel parameters or a host disk, or "". Blocks."""
     if host.ReadonlyPaths is not None and "/proc/sys" not in host.ReadonlyPaths:
         return "systempaths=unconfined"  # core_pattern names a program that runs on the host

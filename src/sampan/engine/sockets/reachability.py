@@ -27,6 +27,7 @@ class FullSocketReachable(InvalidArgument):
             f"{route}",
             hint="remove that option or the label",
         )
+        self.route = route
 
 
 def check_unreachable(

@@ -59,6 +59,18 @@ class InterfacePlan(Struct, frozen=True, kw_only=True):
     settings: Sequence[tuple[str, str]] = ()  # (path below /proc/sys, value)
 
 
+class NewSandbox(Struct, frozen=True):
+    """The options for a new network namespace; `dns` are the container's own servers.
+
+    With `iptables_visible`, iptables-save in it shows Docker's DNS rules. `factory` creates the
+    namespace if a user namespace other than the host's must own it.
+    """
+
+    dns: Sequence[str] = ()
+    iptables_visible: bool = False
+    factory: namespaces.NetnsFactory | None = None
+
+
 def create_sandbox(
     path: Path,
     factory: namespaces.NetnsFactory | None = None,

@@ -7,8 +7,10 @@ Wire format: RFC 1035; AAAA: RFC 3596; EDNS: RFC 6891. The TTL is Docker's, 600 
 """
 
 import random
+import secrets
 import struct
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from ipaddress import ip_address
 
 from msgspec import Struct
@@ -30,6 +32,7 @@ _UDP_LIMIT_BYTES = 512
 _EDNS_LIMIT_BYTES = 4096
 _OPT = struct.Struct(">BHHIH")  # empty name, type, sender's UDP payload size, flags, length
 _RECORD = struct.Struct(">HHHIH")  # pointer to the name, type, class, TTL, length
+_RECORD_AFTER_NAME = struct.Struct(">HHIH")
 _HEADER = struct.Struct(">HHHHHH")
 _RESPONSE = 0x8000
 _OPCODE = 0x7800
@@ -118,6 +121,39 @@ def truncate(response: bytes, question: DnsQuestion) -> bytes:
     query_id, flags, *_ = _HEADER.unpack_from(response)
     header = _HEADER.pack(query_id, flags | _TRUNCATED, 1, count, 0, bool(edns))
     return header + response[_HEADER.size : end] + edns
+
+
+def build_query(name: str, question: DnsQuestion) -> bytes:
+    """Build a new query that has only this name, and the question's type and EDNS size."""
+    has_edns = bool(question.edns_bytes)
+    header = _HEADER.pack(secrets.randbits(16), _RECURSION_DESIRED, 1, 0, 0, has_edns)
+    edns = _OPT.pack(0, OPT, question.edns_bytes, 0, 0) if has_edns else b""
+    return header + _encode_dns_name(name) + struct.pack(">HH", question.kind, _CLASS_IN) + edns
+
+
+def restore_question(response: bytes, packet: bytes, question: DnsQuestion) -> bytes:
+    """Give the response to a `build_query` the ID and the spelling of the client's own query."""
+    header = packet[:2] + response[2 : _HEADER.size]
+    if len(response) < question.end:  # an error need not repeat the question
+        return header
+    return header + packet[_HEADER.size : question.end] + response[question.end :]
+
+
+def list_addresses(response: bytes, question: DnsQuestion) -> list[bytes]:
+    """Return the data of the A and AAAA records in the answer section, as far as it is complete."""
+    addresses = []
+    offset = question.end
+    with suppress(IndexError, struct.error):
+        for _ in range(_HEADER.unpack_from(response)[3]):
+            while 0 < response[offset] < 0xC0:  # labels, up to the root or a pointer
+                offset += response[offset] + 1
+            offset += 2 if response[offset] else 1
+            kind, _, _, length = _RECORD_AFTER_NAME.unpack_from(response, offset)
+            start = offset + _RECORD_AFTER_NAME.size
+            offset = start + length
+            if (kind, length) in {(A, 4), (AAAA, 16)} and offset <= len(response):
+                addresses.append(response[start:offset])
+    return addresses
 
 
 def build_servfail(packet: bytes, question: DnsQuestion) -> bytes:

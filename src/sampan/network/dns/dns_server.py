@@ -20,6 +20,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
+from typing import Protocol
 
 from sampan.lib.log import fields
 from sampan.network.dns import dns
@@ -40,7 +41,20 @@ _BATCH_SIZE = 64  # packets answered before yielding to the event loop
 _ACCEPT_BATCH_SIZE = 4  # per loop iteration: a refused connection keeps its descriptor for a while
 _PACKET_BYTES = 65535
 
+_Exchange = Callable[[socket.socket, tuple[str, int], bytes], Awaitable[bytes]]
 OpenSocket = Callable[[socket.AddressFamily, socket.SocketKind], socket.socket]
+
+
+class QueryFilter(Protocol):
+    """The DNS part of an egress allowlist. Its rules accept sockets that have `socket_mark`."""
+
+    socket_mark: int
+
+    def filter_query(self, packet: bytes, question: dns.DnsQuestion) -> bytes | None:
+        """Return the query to send upstream, or None to answer that the name does not exist."""
+
+    def observe_answer(self, question: dns.DnsQuestion, response: bytes) -> None:
+        """Take note of a local or upstream answer, before the client gets it."""
 
 
 def open_host_socket(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
@@ -65,7 +79,9 @@ class SandboxResolver:
         open_socket: OpenSocket,
         slots: SocketSlots,
         share: Callable[[socket.socket, bytes], None],
+        query_filter: QueryFilter | None = None,
     ) -> None:
+        self._filter = query_filter
         self.lookups = LookupHistory(frozenset({tcp.getsockname()[1]}))
         self._share = share
         self._shared: set[dns.DnsQuestion] = set()
@@ -106,6 +122,12 @@ class SandboxResolver:
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(lambda _: self._slots.release())
 
+    def _resolve_locally(self, packet: bytes, question: dns.DnsQuestion) -> bytes | None:
+        response = dns.resolve_locally(packet, question, self._names, self._view())
+        if response and self._filter:
+            self._filter.observe_answer(question, response)
+        return response
+
     # --- UDP ----------------------------------------------------------------------------
 
     def _on_readable(self) -> None:
@@ -122,7 +144,7 @@ class SandboxResolver:
             question = dns.parse_question(packet)
             if question is None:
                 continue
-            response = dns.resolve_locally(packet, question, self._names, self._view())
+            response = self._resolve_locally(packet, question)
             self.lookups.record(question, response)  # a forwarded name is unresolved for now
             if response is not None:
                 self._send(response := dns.truncate(response, question), client)
@@ -153,7 +175,7 @@ class SandboxResolver:
         self, packet: bytes, question: dns.DnsQuestion, client: tuple[str, int]
     ) -> None:
         """Relay a query upstream and send the client the response, or SERVFAIL without one."""
-        response = await self._query_upstream(packet, socket.SOCK_DGRAM, _exchange_udp)
+        response = await self._forward(packet, question, socket.SOCK_DGRAM, _exchange_udp)
         self.lookups.record(question, response)
         self._send(response or dns.build_servfail(packet, question), client)
 
@@ -192,19 +214,30 @@ class SandboxResolver:
         question = dns.parse_question(packet)
         if question is None:
             return None
-        response = dns.resolve_locally(packet, question, self._names, self._view())
+        response = self._resolve_locally(packet, question)
         if response is None:
-            response = await self._query_upstream(packet, socket.SOCK_STREAM, _exchange_tcp)
+            response = await self._forward(packet, question, socket.SOCK_STREAM, _exchange_tcp)
         self.lookups.record(question, response)
         return response or dns.build_servfail(packet, question)
 
     # --- outside ------------------------------------------------------------------------
 
+    async def _forward(
+        self, packet: bytes, question: dns.DnsQuestion, kind: socket.SocketKind, exchange: _Exchange
+    ) -> bytes | None:
+        """Return the upstream response, or NXDOMAIN if the filter does not let the name out."""
+        if self._filter is None:
+            return await self._query_upstream(packet, kind, exchange)
+        query = self._filter.filter_query(packet, question)
+        if query is None:  # REFUSED would end musl's search list
+            return dns.build_response(packet, question, code=dns.NXDOMAIN)
+        if response := await self._query_upstream(query, kind, exchange):
+            response = dns.restore_question(response, packet, question)
+            self._filter.observe_answer(question, response)
+        return response
+
     async def _query_upstream(
-        self,
-        packet: bytes,
-        kind: socket.SocketKind,
-        exchange: Callable[[socket.socket, tuple[str, int], bytes], Awaitable[bytes]],
+        self, packet: bytes, kind: socket.SocketKind, exchange: _Exchange
     ) -> bytes | None:
         """Query the upstream servers in order; return the first good response, else the last one.
 

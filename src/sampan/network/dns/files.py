@@ -82,6 +82,10 @@ def _is_loopback(server: str) -> bool:
         return True  # not an address: of no use to a container
 
 
+def list_search_domains(text: str) -> list[str]:
+    return _read_last_values(text, "search")
+
+
 def list_nameservers(text: str) -> list[str]:
     """Return the servers that a resolv.conf names, in order."""
     return [server for tokens in _read_lines(text, "nameserver") for server in tokens]
@@ -107,7 +111,7 @@ def render_resolv_conf(
     With `embedded` (user-defined networks) the only server is ours, which forwards to the others,
     and `ndots` defaults to 0. A search list of just "." means none.
     """
-    domains = list(search) or _read_last_values(host_text, "search")
+    domains = list(search) or list_search_domains(host_text)
     resolver_options = list(options) or _read_last_values(host_text, "options")
     nameservers = list(servers) or list_reachable_nameservers(host_text)
     if embedded:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.network.controller import SandboxController
-from sampan.network.dns.dns_server import SandboxResolver, open_host_socket
+from sampan.network.dns.dns_server import QueryFilter, SandboxResolver, open_host_socket
 from sampan.network.dns.host_resolver import UpstreamServers
 from sampan.network.dns.lookups import LookupHistory
 from sampan.network.dns.table import DnsView, NameTable
@@ -38,6 +38,7 @@ class ResolverSettings(Struct, frozen=True):
     servers: Sequence[str] = ()
     visible: bool = False  # iptables-save in the container shows the redirect rules
     restored: bool = False  # an earlier daemon may have created the redirect rules
+    query_filter: QueryFilter | None = None
 
 
 class Resolvers:
@@ -62,6 +63,12 @@ class Resolvers:
         """Store the settings for the container's resolver, which starts later."""
         self._settings[container_id] = settings
 
+    def set_filter(self, container_id: str, query_filter: QueryFilter) -> None:
+        """Add a filter to the stored settings. The resolver then runs in any network."""
+        self.configure(
+            container_id, replace(self._settings[container_id], query_filter=query_filter)
+        )
+
     def find_pending_settings(self, container_id: str) -> ResolverSettings | None:
         """Return the settings for the container's resolver; None if it runs already."""
         if container_id in self._resolvers:
@@ -76,9 +83,10 @@ class Resolvers:
     async def ensure(
         self, controller: SandboxController, container_id: str, endpoints: Sequence[SandboxEndpoint]
     ) -> None:
-        """Start the container's DNS server if it is still pending and an endpoint has names."""
+        """Start the container's DNS server if it is pending, and it has names or a filter."""
         settings = self.find_pending_settings(container_id)
-        if settings is not None and any(endpoint.dns_names for endpoint in endpoints):
+        has_names = any(endpoint.dns_names for endpoint in endpoints)
+        if settings is not None and (has_names or settings.query_filter):
             sockets = await self._call(
                 controller.open_name_server,
                 container_id,
@@ -113,17 +121,25 @@ class Resolvers:
             current = controller.get_dns_view(container_id)
             return replace(current, forwards=True) if explicit else current
 
-        # Takes microseconds.
-        opener = partial(self._open_socket, controller.get_sandbox_path(container_id))
+        def open_in_sandbox(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+            # Takes microseconds.
+            sock = self._open_socket(controller.get_sandbox_path(container_id), family, kind)
+            if settings.query_filter:
+                sock.setsockopt(
+                    socket.SOL_SOCKET, socket.SO_MARK, settings.query_filter.socket_mark
+                )
+            return sock
+
         resolver = SandboxResolver(
             udp=udp,
             tcp=tcp,
             names=self._names,
             view=view,
             servers=(lambda: explicit) if explicit else self._upstream.get,
-            open_socket=opener if explicit else open_host_socket,
+            open_socket=open_in_sandbox if explicit else open_host_socket,
             slots=self._slots,
             share=partial(self._share, container_id),
+            query_filter=settings.query_filter,
         )
         try:
             await resolver.start()

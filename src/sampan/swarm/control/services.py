@@ -16,6 +16,7 @@ from sampan.lib.go import gotime
 from sampan.lib.structs import BaseComponent
 from sampan.swarm.control import image_ids, views
 from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object, write
+from sampan.swarm.control.node_features import check_managers_support
 from sampan.swarm.control.references import (
     check_published_ports,
     check_references,
@@ -99,6 +100,10 @@ class SwarmServices(BaseComponent):
         tables = self.store.tables
         spec = resolve_networks(tables, normalize_spec(spec, name=self.random_name()))
         _check_request(spec, None)
+        check_spec(spec)
+        check_labels(spec)
+        check_socket_bypasses(spec)
+        check_managers_support(tables, spec)
         spec = image_ids.set_initial_image_id(keep_scaled_replicas(spec, None), image)
         if tables.find_named(Service, spec.Name) is not None:
             raise RpcAlreadyExists(
@@ -141,6 +146,10 @@ class SwarmServices(BaseComponent):
         if rollback not in {"", "none", PREVIOUS}:
             raise Internal(f"unrecognized rollback option {rollback}")
         _check_request(requested, service)
+        check_spec(requested)
+        check_labels(requested)
+        check_socket_bypasses(requested, service.spec)
+        check_managers_support(self.store.tables, requested)
         refresh = refresh_image
         if refresh is None:
             has_credentials = bool(registry_auth or registry_auth_from)
@@ -278,6 +287,7 @@ def _check_request(spec: ServiceSpec, existing: Service | None) -> None:
     check_spec(spec)
     check_labels(spec)
     check_socket_bypasses(spec, existing.spec if existing else None)
+    check_managers_support(tables, spec)
 
 
 def _check_same_mode(spec: ServiceSpec, existing: Service) -> None:

@@ -17,6 +17,7 @@ from sampan.swarm.orchestrator.tasks import is_available
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.scheduler.nodeset import NodeInfo, list_fixed_host_ports
 from sampan.swarm.scheduler.resources import ResourceCounts
+from sampan.swarm.service_labels import list_required_features
 from sampan.swarm.store.tables import Tables
 
 NO_SUITABLE_NODE = "no suitable node"
@@ -75,6 +76,9 @@ def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
     if any(map(is_encrypted, networks)):
         reason = "no WireGuard for encrypted networks on {}"
         yield reason, lambda info: info.node.description.encryption_key
+    if features := list_required_features(task.spec):
+        reason = f"engine too old for {', '.join(features.values())} on {{}}"
+        yield reason, lambda info: features.keys() <= set(info.node.description.features)
     with suppress(InvalidArgument):  # the API rejects malformed constraints
         if parsed := constraints.parse(rules.Constraints or ()):
             reason = "scheduling constraints not satisfied on {}"

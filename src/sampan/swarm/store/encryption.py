@@ -21,9 +21,11 @@ from msgspec.structs import replace
 
 from sampan.errors import DataLoss, Unsupported
 from sampan.swarm.model import KINDS, Object
+from sampan.wire.extensions.egress_formats import has_allowlist
 
 KEY_BYTES = 32
 _FORMAT = b"\x01"
+_EGRESS_FORMAT = b"\x02"  # the same layout, for an object with an egress allowlist
 _ID_BYTES = 4
 _NONCE_BYTES = 12
 _HEADER_BYTES = 1 + _ID_BYTES + _NONCE_BYTES
@@ -59,7 +61,8 @@ class ObjectCipher:
         plaintext = msgspec.json.encode(replace(item, version=0, first_version=0))
         nonce = secrets.token_bytes(_NONCE_BYTES)
         ciphertext = self._ciphers[self._current_key_id].encrypt(nonce, plaintext, key.encode())
-        return _FORMAT + self._current_key_id + nonce + ciphertext
+        format_byte = _EGRESS_FORMAT if has_allowlist(plaintext) else _FORMAT
+        return format_byte + self._current_key_id + nonce + ciphertext
 
     def decrypt(self, key: str, kind: str, value: bytes, version: int) -> Object:
         """Decrypt and decode the value of an etcd key, and set the object's `version`.
@@ -67,9 +70,10 @@ class ObjectCipher:
         Raises NewerRecord for a newer format, or else UndecryptableRecord.
         """
         cipher = self._ciphers.get(value[1 : 1 + _ID_BYTES])
-        if value[:1] > _FORMAT and cipher is not None:  # every format begins with these two fields
+        # Every format begins with these two fields.
+        if value[:1] > _EGRESS_FORMAT and cipher is not None:
             raise NewerRecord(key, value[0])
-        if value[:1] != _FORMAT or cipher is None:
+        if value[:1] not in {_FORMAT, _EGRESS_FORMAT} or cipher is None:
             raise UndecryptableRecord(key)
         try:
             plaintext = cipher.decrypt(

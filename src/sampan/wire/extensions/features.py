@@ -21,6 +21,7 @@ CHANGE_CONTROL = "change-control"
 DEBUG = "debug"  # POST /sampan/debug
 DOMAINS = "domains"
 DOMAIN_ROUTES = "domain-routes"  # paths, protocols, redirects and logins; `domains release`
+EGRESS_ALLOWLISTS = "egress"  # the label, the build argument and GET /sampan/egress
 PROJECT_CHANGES = "project-changes"  # stored targets, releases and `on-failure: rollback`
 PROJECT_FILES = "project-files"  # GET /sampan/files
 READY_PROGRESS = "ready-progress"  # `progress` of a container's `ready`
@@ -57,6 +58,7 @@ FEATURES = (
     UPDATE_PREVIEW,
     BACKUP_FILES,
     DOMAIN_ROUTES,
+    EGRESS_ALLOWLISTS,
     PROJECT_FILES,
     READY_PROGRESS,
     STORED_RESTORES,

@@ -42,6 +42,8 @@ INCLUDED_SOCKET_LEVELS = {
 }
 SOCKET_LEVELS = tuple(INCLUDED_SOCKET_LEVELS)
 MISPLACED = "org.sampan.misplaced"  # set by Compose: where an access control label was misplaced
+EGRESS = "org.sampan.egress"
+EGRESS_ARGUMENT = "SAMPAN_EGRESS"  # the same for the steps of a build
 DOMAIN = "org.sampan.domain"
 DOMAIN_CHECK = "org.sampan.domain.check"
 DOMAIN_KEEPALIVE = "org.sampan.domain.keepalive"
@@ -67,7 +69,9 @@ WINDOW = compile_lazily(r"([01]?\d|2[0-3]):([0-5]\d)-([01]?\d|2[0-3]|24(?=:00)):
 _ACCESS_LABEL_HINTS = {
     SOCKET: ("sampansocket", ("sock",)),
     DOMAIN_LOGIN: ("sampandomainlogin", ("login", "auth", "passw")),
+    EGRESS: ("sampanegress", ("egres",)),
 }
+_NOT_TYPOS = ("sampandomain", "sampandomains", "sampaningress")
 _VALUE_IN_KEY = compile_lazily(r"(?s)(\w[._-][\w.-]*\w)[:=\s].*")
 _SAMPAN_KEY_PATTERN = compile_lazily(r"(?i)org[._-]?sampan[\w.-]{1,40}")
 _SYNONYMS = {
@@ -167,6 +171,9 @@ _CONTAINER_DURATION = KnownLabel(
 _NUMBER = KnownLabel((SERVICE,), (), str, "a whole number")
 _PORTS = KnownLabel((SERVICE,), (), str, "comma-separated target ports")
 _SERVICE_DURATION = KnownLabel((SERVICE,), (), normalize_duration, _CONTAINER_DURATION.syntax)
+_EGRESS_SYNTAX = (
+    "names, wildcards, addresses and CIDRs, with or without a port; public, audit, none"
+)
 KNOWN_LABELS: Mapping[str, KnownLabel] = {
     HEALTH_ON_FAILURE: KnownLabel((CONTAINER, TASK), HEALTH_ACTIONS),
     UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), _check_pattern, "/REGEX/"),
@@ -179,6 +186,7 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     **{UPDATE_SETTING + key: _CONTAINER_DURATION for key in ("drain", "timeout", "monitor")},
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), BOOLEAN_VALUES),
     SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts_access=True),
+    EGRESS: KnownLabel((CONTAINER, TASK), (), str, _EGRESS_SYNTAX, restricts_access=True),
     MISPLACED: KnownLabel((CONTAINER,), normalize=str),
     DOMAIN: KnownLabel((CONTAINER,), (), normalize_domains, DOMAIN_SYNTAX, is_strict=True),
     DOMAIN_CHECK: KnownLabel((CONTAINER,), ("false",), _check_path, "a path such as /healthz"),
@@ -268,8 +276,10 @@ def check_labels(labels: Mapping[str, str] | None, object_type: str) -> list[str
     """
     warnings = []
     for key, text in (labels or {}).items():
-        if find_access_label(key) == DOMAIN_LOGIN:
+        if (access_label := find_access_label(key)) == DOMAIN_LOGIN:
             _check_login(key, text, object_type)
+        elif access_label == EGRESS:
+            _check_egress(key, text, object_type)
         elif (intended_key := guess_key(key)) is not None and (
             problem := _describe_problem(key, text, intended_key, object_type)
         ):
@@ -297,6 +307,22 @@ def _check_login(key: str, text: str, object_type: str) -> None:
         )
     if _normalize_value(KNOWN_LABELS[DOMAIN_LOGIN], text) is None:
         raise InvalidArgument(f"label {key} is invalid: use {LOGIN_SYNTAX}")
+
+
+def _check_egress(key: str, text: str, object_type: str) -> None:
+    """Raise InvalidArgument for an allowlist that is misspelled, invalid or not on a container."""
+    from sampan.wire.extensions.egress import parse_allowlist
+
+    if normalize_word(key) != EGRESS:
+        raise InvalidArgument(f'label "{key}" restricts nothing: write {EGRESS}=LIST')
+    if object_type not in {CONTAINER, TASK}:
+        hint = (
+            " (--container-label; in a stack file under labels:)" if object_type == SERVICE else ""
+        )
+        raise InvalidArgument(
+            f"label {key} restricts nothing on a {object_type}: set it on a container{hint}"
+        )
+    parse_allowlist(text)
 
 
 def check_label_file(path: str, lines: Iterable[str], labels: Mapping[str, str]) -> None:
@@ -344,10 +370,7 @@ def find_access_label(key: str) -> str:
         name = letters.removeprefix(start).replace("author", "")
         for access_label, (spelling, keywords) in _ACCESS_LABEL_HINTS.items():
             has_keyword = name.startswith("sampan") and any(keyword in name for keyword in keywords)
-            is_typo = (
-                find_closest_match(name, [spelling, "sampandomain", "sampandomains"], 0.85)
-                == spelling
-            )
+            is_typo = find_closest_match(name, [spelling, *_NOT_TYPOS], 0.85) == spelling
             if has_keyword or is_typo:
                 return access_label
     return ""
@@ -395,7 +418,7 @@ def guess_key(key: str) -> str | None:
         # also matches a typo of "sampan"
         if 4 < len(part) < 8 and len(set(part) ^ set("sampan")) < 2:
             has_prefix = normalized.startswith(PREFIX)
-            names = [known_key[len(PREFIX) :] for known_key in KNOWN_LABELS]
+            names = [known_key[len(PREFIX) :] for known_key in KNOWN_LABELS if known_key != EGRESS]
             closest = find_closest_match(
                 ".".join(parts[count:]), names, 0.6 if has_prefix else 0.85
             )

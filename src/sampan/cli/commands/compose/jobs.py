@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from sampan.cli.commands.compose.context import ComposeContext
+from sampan.client.access_labels import require_egress_support
 from sampan.client.jobs import call_jobs
 from sampan.compose.api import Json
 from sampan.compose.apply.injection import list_injected
@@ -197,6 +198,7 @@ class JobChanges(ProjectJobs):
         self._scheduled = [job for job in project.jobs.values() if job.schedule]
         for job in self._scheduled:
             check_scheduled_job(project, job)
+            require_egress_support(context.cli.client, job.labels)
         services = project.get_all_services()
         keys = self.list_keys(required=bool(self._scheduled))
         orphans = [key for key in keys if key not in services or not services[key].schedule]

@@ -20,6 +20,12 @@ sampan why shop/web
 # Show all events for a domain since yesterday
 sampan why --since yesterday shop.example.com
 
+[egress]
+# List where the web service has connected, and what its allowlist has blocked
+sampan egress shop/web
+# Print only the allowlist that its audit suggests
+sampan egress --format '{{.Suggestion}}' shop/web
+
 [debug]
 # Open a shell in a container whose image has none, or that has crashed
 sampan debug shop-web-1

@@ -127,6 +127,11 @@ SAFETY = {
         "A container's log lines are then neither recorded nor sent with alerts.",
         "true",
     ),
+    "egress": LabelText(
+        "api.example.com:443",
+        "Block all outgoing connections except to these destinations. "
+        "With audit, only record them for `sampan egress`.",
+    ),
     "socket": LabelText(
         "discover",
         "Restrict the container's mount of /var/run/docker.sock: discover allows list, "

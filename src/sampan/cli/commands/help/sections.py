@@ -33,6 +33,7 @@ LABELS_BY_COMMAND: Mapping[str, Iterable[str]] = {
     "service create": _SERVICE_LABELS,
     "service rebalance": ("rebalance",),
     "service update": _SERVICE_LABELS,
+    "egress": ("egress",),
     "socket": ("socket",),
     "socket create": ("socket",),
     "status": ("alerts", "domain.check"),

@@ -6,6 +6,7 @@ from sampan.cli.context import Context
 from sampan.cli.serviceflags.table import CREATE as CREATE_FLAGS
 from sampan.cli.serviceflags.table import UPDATE as UPDATE_FLAGS
 from sampan.cli.type_hints import Document
+from sampan.client.access_labels import require_egress_support
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
@@ -33,6 +34,8 @@ def post_spec(
     context: Context, path: str, spec: Document, headers: dict[str, str], *query: tuple[str, str]
 ) -> Document:
     """Post a service's spec, print the response's warnings, and return the response body."""
+    for labelled in (spec, spec["TaskTemplate"].get("ContainerSpec") or {}):
+        require_egress_support(context.client, labelled.get("Labels") or ())
     headers = JSON_HEADERS | headers
     body = encode_body(spec)
     response = context.client.call("POST", path, query=query, headers=headers, body=body)

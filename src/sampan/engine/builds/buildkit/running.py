@@ -13,7 +13,11 @@ from typing import Any, ParamSpec, Self, TypeVar
 from sampan.builder.files.trees import FileTree
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
 from sampan.engine.builds.buildkit.export.attestations import AttestationInputs
-from sampan.engine.builds.buildkit.frontends.options import LIMIT_ATTRIBUTES, parse_host_settings
+from sampan.engine.builds.buildkit.frontends.options import (
+    BUILD_ARG_PREFIX,
+    LIMIT_ATTRIBUTES,
+    parse_host_settings,
+)
 from sampan.engine.builds.buildkit.gateway.container import ContainerSlot
 from sampan.engine.builds.buildkit.gateway.failed_steps import FailedStepSnapshots
 from sampan.engine.builds.buildkit.session.uploads import SessionUploads
@@ -27,6 +31,7 @@ from sampan.oci.reference import parse_reference
 from sampan.rpc.calls import CallFailed, make_call_error
 from sampan.wire.buildkit.common import Code, Definition, Status
 from sampan.wire.buildkit.control import CacheOptions, SolveRequest
+from sampan.wire.extensions.labels import EGRESS_ARGUMENT
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -94,6 +99,8 @@ class RunningBuild:
         child.failed_steps = self.failed_steps
         child.attributes = self.attributes
         child.limits = {name: self.attributes.get(name, "") for name in LIMIT_ATTRIBUTES}
+        if (allowlist := BUILD_ARG_PREFIX + EGRESS_ARGUMENT) in self.attributes:
+            child.limits[allowlist] = self.attributes[allowlist]
         return child
 
     def make_call(self, inputs: Mapping[str, Definition]) -> BuildCall:

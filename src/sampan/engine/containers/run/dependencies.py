@@ -14,7 +14,7 @@ from sampan.engine.containers.record import Container
 from sampan.lib.ids import ContainerId
 from sampan.network.model import BRIDGE
 from sampan.wire.containers import HostSettings
-from sampan.wire.extensions.labels import COMPOSE_PREFIX
+from sampan.wire.extensions.labels import COMPOSE_PREFIX, EGRESS
 
 FindContainer = Callable[[str], Container | None]
 
@@ -70,6 +70,12 @@ def find_network_owner(container: Container, find: FindContainer) -> Container |
         seen.add(owner.id)
         owner = find(name)
     return owner
+
+
+def is_egress_restricted(container: Container, find: FindContainer) -> bool:
+    """Return whether the container or the owner of its network has an egress allowlist."""
+    owner = find_network_owner(container, find) or container
+    return EGRESS in container.control_labels or EGRESS in owner.control_labels
 
 
 def depends_on(container: Container, dependency_id: ContainerId, find: FindContainer) -> bool:

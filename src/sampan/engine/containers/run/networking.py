@@ -33,6 +33,7 @@ from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.errors import Conflict, Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
+from sampan.network.bridge.sandbox import NewSandbox
 from sampan.network.endpoints import find_gateway_endpoint
 from sampan.network.model import (
     BRIDGE,
@@ -45,8 +46,9 @@ from sampan.network.model import (
     SandboxEndpoint,
 )
 from sampan.network.ports.ruleset import LinkRule
-from sampan.network.service import NewSandbox, NodeNetworking
+from sampan.network.service import NodeNetworking
 from sampan.wire.containers import HostSettings
+from sampan.wire.extensions.labels import EGRESS
 
 log = logging.getLogger(__name__)
 
@@ -126,6 +128,10 @@ class Networking(ContainerOperation, kw_only=True):
                 factory=userns.create_netns if userns else None,
             )
             sandbox = str(self.service.get_sandbox_path(container.id))
+            if EGRESS in container.control_labels:  # the rules must precede the first interface
+                await self._create_sandbox(container, pending_sandbox)
+                await self._restrict_egress(container)
+                pending_sandbox = None
         networks: dict[str, NetworkMembership] = {}
         for name, attachment in container.networks.items():
             joined = await self._join(container, name, attachment, pending_sandbox)
@@ -135,12 +141,7 @@ class Networking(ContainerOperation, kw_only=True):
             networks[joined.endpoint.network_name] = joined
             pending_sandbox = None  # joining the first network created the sandbox
         if pending_sandbox is not None:
-            await self.service.create_sandbox(
-                container.id,
-                dns=pending_sandbox.dns,
-                iptables_visible=pending_sandbox.iptables_visible,
-                factory=pending_sandbox.factory,
-            )
+            await self._create_sandbox(container, pending_sandbox)
         ports = (
             ()
             if container.id in self.withheld_ids or _should_withhold_traffic(container)
@@ -152,6 +153,20 @@ class Networking(ContainerOperation, kw_only=True):
             if attachment.endpoint is not None:
                 self.publish_event("connect", container, attachment)
         return RunNetwork(sandbox, sandbox, networks, ports)
+
+    async def _create_sandbox(self, container: Container, sandbox: NewSandbox) -> None:
+        await self.service.create_sandbox(
+            container.id,
+            dns=sandbox.dns,
+            iptables_visible=sandbox.iptables_visible,
+            factory=sandbox.factory,
+        )
+
+    async def _restrict_egress(self, container: Container, *, is_adopted: bool = False) -> None:
+        from sampan.engine.containers.run.egress import make_policy
+
+        policy = make_policy(container, self.service, self)
+        await self.service.egress.restrict(container.id, policy, is_adopted=is_adopted)
 
     async def _allow_links(self, container: Container) -> None:
         """Open the firewall for the links between the container and other running containers."""
@@ -254,8 +269,13 @@ class Networking(ContainerOperation, kw_only=True):
     async def restore(self, container: Container) -> None:
         """Adopt the network state of a container that outlived the daemon.
 
-        Does nothing in `container:` mode. Raises NotFound.
+        In `container:` mode, only checks the egress allowlist. Raises NotFound.
         """
+        is_restricted = EGRESS in container.control_labels
+        owner = find_network_owner(container, self.registry.find) or container
+        if is_restricted and not await self.service.egress.has_table(owner.id):
+            self.live.unenforced_egress[container.id] = container.state.pid
+            is_restricted = False
         if parse_container_mode(container.host.NetworkMode) is not None:
             return
         endpoints = [
@@ -268,6 +288,12 @@ class Networking(ContainerOperation, kw_only=True):
             dns=tuple(container.host.Dns or ()),
             iptables_visible=_can_change_firewall(container.host),
         )
+        if is_restricted:
+            try:
+                await self._restrict_egress(container, is_adopted=True)
+            except SampanError as error:  # its table still blocks, and no name may be forwarded
+                await self.service.resolvers.forget(container.id)
+                log.warning(fields("egress.not_adopted", id=container.id, why=error.message))
 
     def publish_event(
         self, action: str, container: Container, attachment: NetworkMembership

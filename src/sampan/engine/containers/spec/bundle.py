@@ -18,7 +18,7 @@ from sampan.engine.containers.create import links, workdir
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, Health
-from sampan.engine.containers.run.dependencies import find_network_owner
+from sampan.engine.containers.run.dependencies import find_network_owner, is_egress_restricted
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.run_resources import AcquiredResources
@@ -233,6 +233,8 @@ class BundleWriter(ContainerOperation, kw_only=True):
         """
         config = container.config
         host = container.host
+        if is_egress_restricted(container, self.registry.find):  # raw sockets bypass the rules
+            host = replace(host, CapDrop=[*(host.CapDrop or ()), "NET_RAW"])
         user = resolve_user(rootfs, config.User, host.GroupAdd or [])
         rows, columns = host.ConsoleSize or (0, 0)
         profile, annotations = self.seccomp.resolve_profile(

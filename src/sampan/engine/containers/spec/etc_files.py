@@ -21,6 +21,7 @@ from sampan.network.bridge.interface_settings import is_ipv6_disabled
 from sampan.network.dns import files
 from sampan.network.dns.host_resolver import HOST_RESOLV_CONF, read_host_resolv_conf
 from sampan.network.model import HOST, DnsDefaults
+from sampan.wire.extensions.labels import EGRESS
 
 HOST_HOSTS_FILE = Path("/etc/hosts")
 _KERNEL_IPV6 = Path("/proc/sys/net/ipv6")
@@ -168,7 +169,7 @@ class EtcFiles:
 
 def has_embedded_dns(container: Container) -> bool:
     """Return whether the container's sandbox has our DNS server."""
-    return any(
+    return EGRESS in container.control_labels or any(
         network.endpoint and network.endpoint.dns_names for network in container.networks.values()
     )
 

@@ -18,6 +18,7 @@ from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.load.normalise import fill_from_environment
 from sampan.compose.model.labels import COMPOSE_VERSION, PROJECT, SERVICE, VERSION
 from sampan.lib.text.flags import parse
+from sampan.wire.extensions.labels import EGRESS_ARGUMENT
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -293,4 +294,7 @@ def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
 
 def resolve_build_args(project: Project, arguments: Mapping[str, str | None]) -> dict[str, str]:
     """Return build arguments; those without a value take the project's variable, or are dropped."""
-    return dict(fill_from_environment(dict(arguments), project.environment, keep_unset=False))
+    resolved = dict(fill_from_environment(dict(arguments), project.environment, keep_unset=False))
+    if EGRESS_ARGUMENT in arguments:  # the engine refuses an empty list
+        resolved.setdefault(EGRESS_ARGUMENT, "")
+    return resolved

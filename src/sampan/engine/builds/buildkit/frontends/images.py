@@ -17,11 +17,16 @@ from typing import Any
 
 import msgspec
 
+from sampan.builder.egress import apply_allowlist
 from sampan.builder.executor import ExecStep
 from sampan.builder.lower.stage import DEFAULT_PATH, parse_environment
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
-from sampan.engine.builds.buildkit.frontends.options import ATTEST_PREFIX
+from sampan.engine.builds.buildkit.frontends.options import (
+    ATTEST_PREFIX,
+    BUILD_ARG_PREFIX,
+    strip_prefix,
+)
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.lib.go.gobool import BOOLEANS
@@ -78,7 +83,9 @@ async def run_frontend_image(
     }
     image = await job.resolve_image(connection.name)
     _check_capabilities(connection.name, image, attributes, job.call)
-    tools, _ = await job.open_steps(HostSettings(Memory=_MEMORY_LIMIT_BYTES))
+    build_args = strip_prefix(attributes, BUILD_ARG_PREFIX)
+    host = apply_allowlist(HostSettings(Memory=_MEMORY_LIMIT_BYTES), build_args)
+    tools, _ = await job.open_steps(host)
     async with tools.workspaces.writable(ImageState(image), as_rootfs=True) as workspace:
         step = ExecStep(
             id=random_id(),

@@ -22,6 +22,7 @@ from collections.abc import Mapping
 import msgspec
 
 from sampan.builder.build_spec import BuildSpec
+from sampan.builder.egress import apply_allowlist
 from sampan.engine.builds.buildkit.export.attestations import (
     AttestationOptions,
     parse_attestation_options,
@@ -217,7 +218,7 @@ def parse_host_settings(attributes: Mapping[str, str]) -> HostSettings:
     network = attributes.get(NETWORK_MODE, "")
     if network not in _NETWORKS:
         raise InvalidFrontendAttribute(NETWORK_MODE, network)
-    return HostSettings(
+    host = HostSettings(
         NetworkMode=_NETWORKS[network],
         ExtraHosts=_parse_extra_hosts(attributes.get("add-hosts", "")) or None,
         ShmSize=_parse_number("shm-size", attributes.get("shm-size", "")),
@@ -231,6 +232,7 @@ def parse_host_settings(attributes: Mapping[str, str]) -> HostSettings:
         CpusetCpus=attributes.get("cpusetcpus", ""),
         CpusetMems=attributes.get("cpusetmems", ""),
     )
+    return apply_allowlist(host, strip_prefix(attributes, BUILD_ARG_PREFIX))
 
 
 def _parse_extra_hosts(text: str) -> list[str]:

@@ -1,0 +1,1 @@
+"""The destinations to which containers with an egress allowlist have connected."""
