@@ -39,6 +39,7 @@ NOT_SAVED = {
     "file swarm": "managers keep snapshots of their store, and a lost node joins anew",
     "file backup": "holds the key to the backups, which the owner keeps elsewhere",
     "file from-docker": "names the files of a Docker on this machine",
+    "document verified-blobs": "a cache of hashes that can be computed again",
     "document pushed": "only spares a later push some uploads",
     **dict.fromkeys(("document trash", "document pruned-image"), "was removed on purpose"),
     "document paused-for-copy": "an earlier version's pauses, which end with their machine",

@@ -220,9 +220,9 @@ def test_a_backup_of_a_newer_format_is_refused_before_any_change(tmp_path):
     repository, *key = make_repository(tmp_path)
     with running_engine() as engine:
         host = f"sampan-{engine.call('GET', '/info')['ID'][:8]}"
-        tags = "sampan=index,format=4,volumes=1,containers=1,size=1,problems=0"
+        tags = "sampan=index,format=5,volumes=1,containers=1,size=1,problems=0"
         words = ("backup", "--host", host, "--tag", tags, "--stdin", "--stdin-filename=index.json")
-        run_restic(repository, *words, stdin=b'{"version": "4", "groups": "another layout"}')
+        run_restic(repository, *words, stdin=b'{"version": "5", "groups": "another layout"}')
         snapshots = run_restic(repository, "snapshots", "--json")
         for command in (
             ("restore", "--from"),

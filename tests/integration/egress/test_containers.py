@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from integration.dashboard.served import Served
 from integration.egress.internet import EVIL, fetch, label
 from integration.harness import BUSYBOX, SAMPAN, eventually
 from support.programs import program
@@ -56,10 +57,12 @@ def test_the_suggestion_of_an_audit_allows_exactly_what_was_recorded(server, int
     assert "audited" not in server.sampan("status", check=False).stdout
 
 
-def test_why_names_a_block_that_preceded_a_crash(server):
+def test_why_and_the_dashboard_name_a_block_that_preceded_a_crash(server, tmp_path):
     server.docker("run", "-d", "--name=crash", label("none"), BUSYBOX, "wget", "http://evil.test")
     server.wait_for("crash", "exited")
     eventually(lambda: "egress allowlist blocked evil.test" in server.sampan("why", "crash").stdout)
+    with Served(server.host, tmp_path) as dashboard:
+        assert "evil.test blocked" in dashboard.read("service?name=crash")
     server.start_idle("free")
     assert "free has no egress allowlist" in server.sampan("egress", "free").stdout
 

@@ -53,6 +53,17 @@ def test_an_earlier_engine_gets_no_label_and_its_containers_are_reported(
         server.change_command((str(earlier),))
     server.change_command((str(SAMPAN),))
 
+    server.remove_containers()
+    server.sampan("job", "create", label("none"), "sync", BUSYBOX)
+    server.sampan("backup", "--to", tmp_path / "backups", timeout=200)
+    with pytest.raises(AssertionError, match="the daemon ended"):
+        server.change_command((str(earlier),))
+    server.change_command((str(SAMPAN),))
+    server.sampan("job", "rm", "sync")
+    server.change_command((str(earlier),))
+    assert "it has format 4" in server.sampan("restore", check=False, timeout=200).stderr
+    server.change_command((str(SAMPAN),))
+
 
 def test_a_runtime_with_its_own_kernel_is_refused(tmp_path):
     runsc = write_script(tmp_path / "runsc", "echo runsc version release-20260101.0")

@@ -19,6 +19,8 @@ from sampan.engine.deploys.units import SharingUnit
 from sampan.engine.updates.readiness import UpdateCancelled
 from sampan.engine.updates.replacer import Replacer
 from sampan.errors import SampanError
+from sampan.wire.extensions.egress import describe_egress_loss
+from sampan.wire.extensions.labels import EGRESS, read_labels
 from sampan.wire.projects.deploys import TargetAction, TargetContainer
 
 RECONNECT_TIMEOUT_S = 120.0  # for a container whose network namespace owner has just been replaced
@@ -143,6 +145,11 @@ class ServiceReplacement:
         run = self._run
         old = await self._prepare(member)
         template = get_template(member)
+        rollback = run.intent.entry.Rollback
+        if rollback and rollback.IsAutomatic:  # a client warns before its own rollback
+            allowlist = read_labels(template.Config.Labels).get(EGRESS)
+            if loss := describe_egress_loss(old.control_labels.get(EGRESS), allowlist):
+                run.warn(f"{member.Name} is rolled back, and {loss}")
         switched = asyncio.Future[None]()
 
         async def on_stage(stage: str, container: Container, detail: str) -> None:

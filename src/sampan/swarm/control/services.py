@@ -100,9 +100,6 @@ class SwarmServices(BaseComponent):
         tables = self.store.tables
         spec = resolve_networks(tables, normalize_spec(spec, name=self.random_name()))
         _check_request(spec, None)
-        check_spec(spec)
-        check_labels(spec)
-        check_socket_bypasses(spec)
         check_managers_support(tables, spec)
         spec = image_ids.set_initial_image_id(keep_scaled_replicas(spec, None), image)
         if tables.find_named(Service, spec.Name) is not None:
@@ -146,9 +143,6 @@ class SwarmServices(BaseComponent):
         if rollback not in {"", "none", PREVIOUS}:
             raise Internal(f"unrecognized rollback option {rollback}")
         _check_request(requested, service)
-        check_spec(requested)
-        check_labels(requested)
-        check_socket_bypasses(requested, service.spec)
         check_managers_support(self.store.tables, requested)
         refresh = refresh_image
         if refresh is None:
@@ -197,6 +191,7 @@ class SwarmServices(BaseComponent):
             try:
                 spec = normalize_spec(requested, name=name)
                 _check_request(spec, existing)
+                check_managers_support(tables, spec)
                 check_published_ports(tables, spec, services.values())
                 if existing is not None:
                     _check_same_mode(spec, existing)
@@ -287,7 +282,6 @@ def _check_request(spec: ServiceSpec, existing: Service | None) -> None:
     check_spec(spec)
     check_labels(spec)
     check_socket_bypasses(spec, existing.spec if existing else None)
-    check_managers_support(tables, spec)
 
 
 def _check_same_mode(spec: ServiceSpec, existing: Service) -> None:

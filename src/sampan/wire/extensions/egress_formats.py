@@ -17,9 +17,12 @@ def has_allowlist(body: bytes) -> bool:
     return _LABEL_KEY.search(body) is not None
 
 
-def add_format_line(body: bytes, version: int) -> bytes:
-    """Prepend `format VERSION` to a document that has an allowlist, and no version field."""
-    return b"%s%d\n%s" % (_HEADER, version, body) if has_allowlist(body) else body
+def add_format_line(body: bytes, version: int, embedded: bytes = b"") -> bytes:
+    """Prepend `format VERSION` to a document that has an allowlist, and no version field.
+
+    `embedded` is what the document contains in base64.
+    """
+    return b"%s%d\n%s" % (_HEADER, version, body) if has_allowlist(body + embedded) else body
 
 
 def strip_format_line(body: bytes, newest_version: int) -> bytes:

@@ -114,4 +114,4 @@ def test_loaded_records_share_common_values():
 
 def test_a_record_of_a_newer_format_is_refused():
     with pytest.raises(Unsupported, match="newer version"):
-        record.decode(b'{"version": 2, "id": {"another": "layout"}}')
+        record.decode(b'{"version": 3, "id": {"another": "layout"}}')

@@ -40,6 +40,7 @@ from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
 from sampan.volumes.snapshots import RETENTION_NS
+from sampan.wire.extensions.egress_formats import add_format_line, strip_format_line
 from sampan.wire.projects.replacement import (
     AUTO_UPDATE,
     ChangeState,
@@ -48,6 +49,7 @@ from sampan.wire.projects.replacement import (
 )
 
 DOCUMENT_KIND = "project-history"  # in the document store
+_EGRESS_FORMAT = 4  # of a history with an egress allowlist
 MAX_CHANGE_DURATION_S = 86400  # how long a change may still replace its recorded containers
 
 
@@ -63,7 +65,7 @@ class ProjectHistories(HistoryReader, kw_only=True):
         if self._handle_event in self.events.observers:
             return
         for key, body in await self.workers.run(self.documents.list_all):
-            self._changes[key] = msgspec.json.decode(body, type=list[ProjectChange])
+            self._changes[key] = _decode_history(body)
             await self._adopt_legacy_history(key)
         self.prune_orphaned(list(self._changes))
         self.events.observers.append(self._handle_event)
@@ -117,7 +119,7 @@ class ProjectHistories(HistoryReader, kw_only=True):
         """Write a history to the database, or delete it there if it is empty."""
         async with self._write_lock:
             if changes := self._changes.get(project):
-                await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
+                await self.workers.run(self.documents.put, project, _encode_history(changes))
             else:
                 await self.workers.run(self.documents.remove, project)
 
@@ -363,7 +365,7 @@ class ProjectHistories(HistoryReader, kw_only=True):
     async def _store(self, project: str, changes: list[ProjectChange]) -> None:
         """Write the history to the database and then to memory, if it has changed."""
         if changes != self._changes.get(project, []):
-            await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
+            await self.workers.run(self.documents.put, project, _encode_history(changes))
             self._changes[project] = changes
 
 
@@ -378,3 +380,12 @@ def _keep_only_failures(change: ProjectChange) -> ProjectChange:
         DataReturned=change.DataReturned,
         DataDependencies=change.DataDependencies,
     )
+
+
+def _encode_history(changes: Sequence[ProjectChange]) -> bytes:
+    job_specs = b"".join(job.Spec for change in changes for job in change.Jobs)
+    return add_format_line(msgspec.json.encode(changes), _EGRESS_FORMAT, job_specs)
+
+
+def _decode_history(body: bytes) -> list[ProjectChange]:
+    return msgspec.json.decode(strip_format_line(body, _EGRESS_FORMAT), type=list[ProjectChange])
