@@ -124,8 +124,7 @@ class Daemon:
         subsystems = await start_subsystems(core, stack)
         stack.push_async_callback(core.background.aclose)
 
-        containers = ContainerWiring(core, subsystems, self._pull)
-        _register_diagnoser(core, subsystems, containers)
+        containers = self._make_containers(core, subsystems)
         host_sockets = await open_sockets(core, containers.sockets)
         await _block_unrestored(core)
         await containers.restore()
@@ -165,6 +164,11 @@ class Daemon:
         stack.push_async_callback(self._suspend_restore)
         if self._swarm.is_member:
             await self.finish_startup()  # a member's /info depends on the swarm
+
+    def _make_containers(self, core: Core, subsystems: Subsystems) -> ContainerWiring:
+        containers = ContainerWiring(core, subsystems, self._pull)
+        _register_diagnoser(core, subsystems, containers)
+        return containers
 
     def _make_system_router(self) -> SystemRouter:
         return SystemRouter(

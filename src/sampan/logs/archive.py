@@ -63,7 +63,7 @@ class LogArchive:
         self._logs: dict[str, ArchivedLog] = {}
 
     def load(self) -> None:
-        """Read the archives, skip newer formats, and delete incomplete archives. Call at startup."""
+        """Read the archives, skip newer formats, and delete incomplete ones. Call at startup."""
         for directory in list(self._directory.glob("*")):
             try:
                 metadata = (directory / _METADATA_NAME).read_bytes()

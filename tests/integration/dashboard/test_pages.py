@@ -134,7 +134,7 @@ def test_logs_are_searched_in_this_run_and_in_earlier_ones(night):
         return night.served.get(f"service?name={query}")[1].partition('id="logs"')[2]
 
     assert "serving 1.4.1" in read_logs("shop/web")
-    assert "no such column" not in read_logs("shop/web")
+    assert "(removed) </i>ERROR no such column" in read_logs("shop/web")
     assert "ERROR no <mark>such</mark> column" in read_logs("shop/web&q=SUCH")
     assert "<mark>" not in read_logs("shop/web&q=.*(")
     (number,) = re.findall(r'<option value="(\d+)"', read_logs("shop/web"))
