@@ -10,7 +10,7 @@ from sampan.swarm.store.encryption import (
     generate_data_key,
 )
 from sampan.swarm.store.replica import PREFIX, Replica, encode_base64
-from sampan.wire.services import ContainerSpec, ServiceSpec, TaskSpec
+from sampan.wire.services import ServiceContainer, ServiceSpec, TaskSpec
 from sampan.wire.swarm import SecretSpec
 
 SECRET = model.Secret(id="i", version=7, spec=SecretSpec(Name="n", Data="aGlkZGVu"))
@@ -60,7 +60,7 @@ async def test_a_manager_does_not_start_with_a_record_of_a_newer_format():
 
 @pytest.mark.parametrize(("labels", "version"), [({}, 1), ({"org.sampan.egress": "none"}, 2)])
 def test_only_a_service_with_an_allowlist_has_format_2(labels, version):
-    spec = ServiceSpec(TaskTemplate=TaskSpec(ContainerSpec=ContainerSpec(Labels=labels)))
+    spec = ServiceSpec(TaskTemplate=TaskSpec(ContainerSpec=ServiceContainer(Labels=labels)))
     cipher = ObjectCipher([generate_data_key()])
     sealed = cipher.encrypt("/k", model.Service(id="i", spec=spec))
     assert (sealed[0], cipher.decrypt("/k", "service", sealed, 0).spec) == (version, spec)
