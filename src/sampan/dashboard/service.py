@@ -75,9 +75,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
         "until": until_s,
         "load": load,
         "timeline": _collapse_crash_loops(timeline.Facts),
-        "runs": [
-            run for index, run in enumerate(runs) if index < _MAX_RUNS or run in selected_runs
-        ],
+        "runs": runs[:_MAX_RUNS] + [run for run in runs[_MAX_RUNS:] if run in selected_runs],
         "logs": logs,
         "egress": await attempt(engine.read("/sampan/egress", EgressReport, name=name)),
     }

@@ -56,8 +56,9 @@ def test_an_earlier_engine_gets_no_label_and_its_containers_are_reported(
     server.remove_containers()
     server.sampan("job", "create", label("none"), "sync", BUSYBOX)
     server.sampan("backup", "--to", tmp_path / "backups", timeout=200)
-    with pytest.raises(AssertionError, match="the daemon ended"):
-        server.change_command((str(earlier),))
+    server.change_command((str(earlier),))
+    assert server.sampan("job", "run", "sync", check=False).returncode == 1
+    assert server.call("GET", "/containers/json?all=1") == []
     server.change_command((str(SAMPAN),))
     server.sampan("job", "rm", "sync")
     server.change_command((str(earlier),))

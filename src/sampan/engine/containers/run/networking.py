@@ -163,7 +163,7 @@ class Networking(ContainerOperation, kw_only=True):
         )
 
     async def _restrict_egress(self, container: Container, *, is_adopted: bool = False) -> None:
-        from sampan.engine.containers.run.egress import make_policy
+        from sampan.engine.containers.spec.egress import make_policy
 
         policy = make_policy(container, self.service, self)
         await self.service.egress.restrict(container.id, policy, is_adopted=is_adopted)
