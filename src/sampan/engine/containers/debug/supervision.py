@@ -9,38 +9,57 @@ crash recovery when the child is killed. So the command runs below a subreaper:
 """
 
 import os
+import shutil
 import signal
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.engine.containers.debug.toolbox import REAPER_NAME
-
+_REAPER_NAME = "tini"
+_SUPERVISOR_NAME = "debug-supervisor"
 _SET_PATH = 'export PATH="${PATH:+$PATH:}$1"; shift'
 # Uses only shell builtins after the command, because the tools may have been removed by then.
 # `kill` succeeds for a zombie, so the loop ends only when tini has reaped every orphan.
-_SUPERVISOR = (
-    'trap : HUP INT QUIT TERM; (exec "$@"); status=$?; again=1; '
-    'while [ "$again" ]; do again=; read -r pids </proc/$PPID/task/$PPID/children; '
-    "for pid in $pids; do [ $pid = $$ ] && continue; "
-    "if kill -KILL $pid || [ ! -e /proc/$pid ]; then again=1; fi; "
-    "done; done 2>/dev/null; exit $status"
-)
+_SUPERVISOR = f"""{_SET_PATH}
+trap : HUP INT QUIT TERM
+case $#:$1 in
+1:sh | 1:*/sh | 1:bash | 1:*/bash) ;;
+*) trap '' TSTP ;; # only an interactive shell can resume a process after Ctrl-Z
+esac
+(exec "$@")
+status=$?
+again=1
+while [ "$again" ]; do
+    again=
+    read -r pids </proc/$PPID/task/$PPID/children
+    for pid in $pids; do
+        [ $pid = $$ ] && continue
+        if kill -KILL $pid || [ ! -e /proc/$pid ]; then again=1; fi
+    done
+done 2>/dev/null
+exit $status
+"""
 NO_REAPER_NOTICE = (
     "Warning: the engine's host has no static tini. Processes that outlive this shell become "
     "children of the container's main process, which can crash PostgreSQL. Install tini."
 )
 
 
+def install_supervisor(reaper: Path, directory: Path) -> None:
+    """Copy tini and the supervisor's script to the directory of the tools. Blocks."""
+    shutil.copyfile(reaper, directory / _REAPER_NAME).chmod(0o755)
+    script = directory / _SUPERVISOR_NAME
+    script.write_text(_SUPERVISOR)
+    script.chmod(0o644)
+
+
 def wrap_command(command: list[str] | None, tools_dir: str, *, is_supervised: bool) -> list[str]:
     """Return the arguments that run a command, by default a shell, with the tools in its PATH."""
     shell = f"{tools_dir}/sh"
-    arguments = ["debug", tools_dir, *(command or [shell])]
+    arguments = [tools_dir, *(command or [shell])]
     if not is_supervised:
-        return [shell, "-c", f'{_SET_PATH}; exec "$@"', *arguments]
-    # Only an interactive shell can resume a process after Ctrl-Z.
-    ignore_stop = "trap '' TSTP; " if command else ""
-    script = f"{ignore_stop}{_SET_PATH}; {_SUPERVISOR}"
-    return [f"{tools_dir}/{REAPER_NAME}", "-s", "--", shell, "-c", script, *arguments]
+        return [shell, "-c", f'{_SET_PATH}; exec "$@"', "debug", *arguments]
+    script = f"{tools_dir}/{_SUPERVISOR_NAME}"
+    return [f"{tools_dir}/{_REAPER_NAME}", "-s", "--", shell, script, *arguments]
 
 
 def kill_supervised_command(reaper_pid: int) -> None:

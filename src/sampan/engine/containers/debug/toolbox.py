@@ -6,11 +6,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from sampan.engine.containers.debug.supervision import install_supervisor
 from sampan.errors import Unsupported
 from sampan.lib.dependencies import BUSYBOX, INIT
 from sampan.lib.files.linkage import is_static
 
-REAPER_NAME = "tini"
 _LIST_TIMEOUT_S = 30
 
 
@@ -25,7 +25,7 @@ class Toolbox(Struct, frozen=True):
         directory.chmod(0o755)
         shutil.copyfile(self.program, directory / "busybox").chmod(0o755)
         if self.reaper is not None:
-            shutil.copyfile(self.reaper, directory / REAPER_NAME).chmod(0o755)
+            install_supervisor(self.reaper, directory)
         for applet in self.applets:
             (directory / applet).symlink_to("busybox")
 
