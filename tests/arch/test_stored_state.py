@@ -40,7 +40,7 @@ def find_state(text, names):
                 _ROOT.search(ast.unparse(left)) or ast.unparse(left) in roots
             ):
                 yield f"file {read(name)}"
-            case ast.Call(ast.Attribute(attr="documents"), [kind]):
+            case ast.Call(ast.Attribute(attr="open_documents"), [kind]):
                 yield f"document {read(kind)}"
     yield from (
         f"table {name}" for name in re.findall(r"CREATE TABLE (?:IF NOT EXISTS )?(\w+)", text)
@@ -49,7 +49,8 @@ def find_state(text, names):
 
 def test_the_search_finds_each_kind():
     text = (
-        'root = a.data_root\nroot / NAME, b.data_root / "x/y", c.documents("z"), "CREATE TABLE t"'
+        'root = a.data_root\nroot / NAME, b.data_root / "x/y", c.open_documents("z"), '
+        '"CREATE TABLE t"'
     )
     state_names = set(find_state(text, {"NAME": "n"}))
     assert state_names == {"file n", "file x", "document z", "table t"}

@@ -132,9 +132,8 @@ class Daemon:
         self._subsystems = subsystems
         self._containers = containers
         stack.push_async_callback(self._stop_containers)
-        self._swarm = LazySwarm(
-            self._instance.data_root / "swarm" / "state.json", workers, self._make_swarm_wiring
-        )
+        swarm_state = self._instance.data_root / "swarm" / "state.json"
+        self._swarm = LazySwarm(swarm_state, workers, self._make_swarm_wiring)
         self._system = SystemInfo(
             properties=await workers.run(self._collect_engine_info),
             host=read_machine_info(),
