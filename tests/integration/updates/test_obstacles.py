@@ -21,6 +21,7 @@ def engine():
 def test_a_migration_that_fills_the_disk_names_the_snapshot_to_return_to(engine, tmp_path):
     site = Writer(engine, tmp_path)
     (tmp_path / "script").write_text("[ $VERSION = 1 ] || cat /dev/zero >/data/junk\n" + SCRIPT)
+    (site.data / "wait-crash").touch()  # or else it is healthy while it fills the disk
     told = r"site_data has changed, and wasn't reverted to (\S+) \(the revert failed: no space"
     snapshot = re.search(told, site.fail())[1]
     (site.data / "junk").unlink()

@@ -99,7 +99,7 @@ def test_a_writable_volume_means_stop_first_and_a_failure_restores_the_old_versi
     (_, row, _) = site.compose("history").stdout.splitlines()
     assert re.search(r"FAILED \(the new container exited with status 1\) image \w+ -> \w+", row)
     assert "mounts" not in row
-    assert "history is empty" in site.compose("rollback", check=False).stderr
+    assert "no earlier release" in site.compose("rollback", check=False).stderr
 
     site.release("2")
     assert "Stopping first: it has a writable volume" in site.compose("up", "-d").stderr
@@ -112,7 +112,7 @@ def test_rollback_restores_configuration_and_a_pruned_image(make_site):
     first = site.file.read_text() + "configs: {motd: {content: hello}}\n"
     site.file.write_text(first)
     site.begin()
-    assert "history is empty" in site.compose("rollback", check=False).stderr
+    assert "no earlier release" in site.compose("rollback", check=False).stderr
     site.file.write_text(
         first.replace("red", "blue").replace("hello", "bye").replace(":80'", ":80', '81'", 1)
     )

@@ -124,15 +124,12 @@ def test_only_the_hooks_of_a_first_start_are_unlimited(blog):
 
 
 def test_status_reports_a_change_that_keeps_a_service_down(blog):
-    keys = {"update": {"order": "stop-first", "timeout": "3m"}}
+    keys = {"x-sampan": {"update": {"order": "stop-first", "timeout": "3m"}}}
     blog.deploy("one", **keys)
     assert blog.read_version() == "one"
     with ThreadPoolExecutor() as pool:
         deploy = pool.submit(blog.deploy, "two", "sleep 600", status=1, **keys)
-        problem = eventually(
-            lambda: deploy.done() or list_problems(blog.engine).get("change of blog")
-        )
-        assert not deploy.done(), deploy.result()
+        problem = eventually(lambda: list_problems(blog.engine).get("change of blog"))
         blog.engine.sampan(*shlex.split(problem["Command"])[1:])
         deploy.result()
     assert blog.read_version() == "one"
