@@ -1,4 +1,4 @@
-"""Take real applications through ten steps, while a logged-in client writes."""
+"""Take real applications through upgrades, rollbacks and restores, and check their data."""
 
 import argparse
 import logging
@@ -12,8 +12,10 @@ from pathlib import Path
 from faults.apps.applications import APPLICATIONS
 from faults.apps.browser import Browser
 from faults.apps.images import ensure_archive
+from faults.apps.prebuilt import PREBUILT_APPLICATIONS
 from faults.apps.server import RebootableServer
 from faults.apps.steps import REQUEST_ERRORS, Scenario
+from faults.apps.upgrade_steps import UpgradeScenario
 from faults.outcome import Outcome, check_log
 
 
@@ -32,7 +34,8 @@ def run_application(application_class):
         server = start_server()
         stack.enter_context(server.running_authority())
         application = application_class(Browser(server, f"{application_class.name}.test"))
-        scenario = Scenario(application, archive, scratch, start_server)
+        scenario_class = Scenario if application.name in APPLICATIONS else UpgradeScenario
+        scenario = scenario_class(application, archive, scratch, start_server)
         print(f"### {application.name}\n")
         print("| step | result | time | acknowledged writes | failed writes |")
         print("|---|---|---|---|---|")
@@ -65,11 +68,12 @@ def run_step(scenario, title, step, outcome):
 
 
 def main():
+    applications = APPLICATIONS | PREBUILT_APPLICATIONS
     parser = argparse.ArgumentParser(prog="scripts/reliability apps", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{', '.join(APPLICATIONS)} (all)")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{', '.join(applications)} (all)")
     parser.add_argument("--verbose", action="store_true", help="print each command and its output")
     options = parser.parse_args()
-    if unknown := set(options.names) - set(APPLICATIONS):
+    if unknown := set(options.names) - set(applications):
         parser.error(f"unknown application: {', '.join(sorted(unknown))}")
     if os.geteuid():
         sys.exit("scripts/reliability needs root: it starts a daemon of its own")
@@ -77,8 +81,8 @@ def main():
     logging.getLogger("faults").setLevel(logging.DEBUG if options.verbose else logging.INFO)
     sys.stdout.reconfigure(line_buffering=True)
     failures = []
-    for name in options.names or APPLICATIONS:
-        failures += [f"{name}: {failure}" for failure in run_application(APPLICATIONS[name])]
+    for name in options.names or applications:
+        failures += [f"{name}: {failure}" for failure in run_application(applications[name])]
     print("\n".join(failures) or "All steps passed.")
     return int(bool(failures))
 

@@ -12,6 +12,7 @@ PASSWORD = "ahoy-ahoy-7"  # also in the entrypoints
 class Application:
     name = ""  # of the Compose project and its directories in `packages/` and `projects/`
     servers = ()  # images of scripts/offline-images
+    suites = ()  # the Debian releases that each get a packages image, if there are several
     slow_release = ""  # a release after "2" whose migration takes 90 seconds
     failure = "answers with status 500"  # what `up` must say about the broken release
     unreverted_volume = ""  # which `rollback --with-data` must report as unchanged

@@ -35,6 +35,9 @@ class Browser:
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
         return self._request("POST", url, urlencode(fields), headers, expect)
 
+    def post(self, url, body, *, headers, expect):
+        return self._request("POST", url, body, headers, expect)
+
     def upload(self, url, field, name, *, headers, expect=200):
         """Upload the file NAME.txt, whose content is its name; return the JSON response."""
         lines = [

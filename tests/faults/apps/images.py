@@ -42,9 +42,16 @@ def _build_archive(application, recipe, archive):
         shutil.copy(recipe, context)
         if application.name == "gitea":
             _install_gitea(Path(scratch, "micromamba"), context)
-        engine.sampan("build", "-t", image, context, timeout=_BUILD_TIMEOUT_S)
+        images = {
+            f"{image}:{suite}": ["--build-arg", f"SUITE={suite}"] for suite in application.suites
+        }
+        images = images or {image: []}
+        for name, flags in images.items():
+            engine.sampan("build", "-t", name, *flags, context, timeout=_BUILD_TIMEOUT_S)
         partial = archive.with_suffix(f".{engine.tag}")
-        engine.sampan("save", "-o", partial, image, *application.servers, timeout=_BUILD_TIMEOUT_S)
+        engine.sampan(
+            "save", "-o", partial, *images, *application.servers, timeout=_BUILD_TIMEOUT_S
+        )
         partial.rename(archive)
 
 

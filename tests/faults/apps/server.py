@@ -13,9 +13,9 @@ class RebootableServer(WebServer):
     def power_off(self):
         """Kill all processes at once and drop the namespaces. Cached disk writes are retained."""
         caddy_pid = self.find_caddy()
-        assert caddy_pid, "Caddy is not running"
         reboot(self)
-        os.kill(caddy_pid, signal.SIGKILL)
+        if caddy_pid:
+            os.kill(caddy_pid, signal.SIGKILL)
         eventually(lambda: not self.find_caddy())
         self.ending.close()
 

@@ -17,9 +17,9 @@ from faults.apps.browser import UnexpectedStatus
 from integration.compose.remote import open_laptop
 from integration.harness import SAMPAN, eventually
 
-_PROJECTS = Path(__file__).with_name("projects")
+PROJECTS = Path(__file__).with_name("projects")
 _COMMAND_TIMEOUT_S = 1200
-_STARTUP_TIMEOUT_S = 300
+STARTUP_TIMEOUT_S = 300
 _WRITE_INTERVAL_S = 0.5
 _UNAVAILABLE = {502, 503, 504}
 REQUEST_ERRORS = (UnexpectedStatus, OSError, http.client.HTTPException)
@@ -62,7 +62,7 @@ class Scenario:
 
     def start_project(self):
         self._sampan("load", "--quiet", "--input", self._archive)
-        shutil.copytree(_PROJECTS / self._application.name, self._project)
+        shutil.copytree(PROJECTS / self._application.name, self._project)
         self._deploy("1")
         for container in self._server.call("GET", "/containers/json?all=1"):
             details = self._server.inspect(container["Id"])
@@ -73,7 +73,7 @@ class Scenario:
         domain = self._browser.domain
         self._wait_for_site("/assets/release.txt")
         assert self._server.fetch_plainly(domain) == (308, f"https://{domain}/")
-        eventually(lambda: self._server.fetch(domain)[0] < 500, _STARTUP_TIMEOUT_S)
+        eventually(lambda: self._server.fetch(domain)[0] < 500, STARTUP_TIMEOUT_S)
         self._application.log_in()
         self._verify()
         for container in self._server.call("GET", "/containers/json"):
@@ -220,7 +220,7 @@ class Scenario:
                 time.sleep(1)
                 return False
 
-        eventually(is_serving, _STARTUP_TIMEOUT_S)
+        eventually(is_serving, STARTUP_TIMEOUT_S)
 
     def _wait_for_write(self):
         count = len(self.acknowledged)

@@ -1,0 +1,6 @@
+production:
+  adapter: postgresql
+  host: db
+  database: redmine
+  username: redmine
+  password: secret
