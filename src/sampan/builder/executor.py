@@ -15,6 +15,7 @@ from msgspec import Struct
 from sampan.wire.containers import HostSettings, Ulimit
 
 OnOutput = Callable[[bytes, bool], Awaitable[None]]  # (data, is_stderr)
+OnWarning = Callable[[str], None]
 StdioHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
@@ -91,10 +92,11 @@ class InteractiveContainer(Protocol):
 
 
 class StepSession(Protocol):
-    async def run(self, step: ExecStep, output: OnOutput) -> int:
+    async def run(self, step: ExecStep, output: OnOutput, warn: OnWarning | None = None) -> int:
         """Run the step and return its exit code; cancellation kills all its processes.
 
-        Raises a SampanError when the program can't be started.
+        `warn` gets what must remain visible after a successful step. Raises a SampanError when the
+        program can't be started.
         """
         ...
 

@@ -42,6 +42,7 @@ def test_a_restricted_build_ignores_the_unrestricted_cache(server, internet, tmp
     assert internet.requests == ["api.test"]
     audit = server.sampan("build", "--build-arg=SAMPAN_EGRESS=audit", tmp_path).stderr
     assert f"SAMPAN_EGRESS: unlisted {EVIL}:80,api.test:80" in audit
+    assert f"unlisted {EVIL}:80" in audit.partition("1 warning found")[2]
 
 
 @pytest.mark.parametrize(

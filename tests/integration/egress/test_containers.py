@@ -145,6 +145,23 @@ def test_both_compose_clients_refuse_a_misplaced_label(server, tmp_path, setting
     assert server.call("GET", "/containers/json?all=1") == []
 
 
+def test_a_pre_start_hook_has_the_list_of_its_service(server, internet, tmp_path):
+    hooks = [{"command": ["sh", "-c", f"{PROBE}; true".replace("$", "$$")]}]
+    compose = write_project(tmp_path, labels={"org.sampan.egress": "api.test"}, pre_start=hooks)
+    environment = {**os.environ, "DOCKER_HOST": server.host}
+    for client in ([program("docker-compose")], [SAMPAN, "compose"]):
+        server.remove_containers()
+        subprocess.run([*client, *compose[1:], "up", "-d"], env=environment, check=True)
+        assert internet.take_requests() == ["api.test"]
+    server.sampan(*write_project(tmp_path, pre_start=hooks), "up", "-d")
+    assert internet.requests == [EVIL, "evil.test", "api.test"]
+
+
+def test_the_label_is_refused_on_a_network(server):
+    result = server.docker("network", "create", "--label=org.sampan.egress=none", "n", check=False)
+    assert "restricts nothing on a network" in result.stderr
+
+
 def test_jobs_and_restarts_after_a_crash_are_restricted_from_the_first_packet(server, internet):
     server.sampan("job", "create", label("api.test"), "sync", BUSYBOX, "sh", "-c", PROBE)
     script = f"{PROBE}; exec sleep 600"

@@ -4,9 +4,14 @@ import pytest
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.network.dns import dns
-from sampan.wire.extensions.egress import parse_allowlist
+from sampan.wire.extensions.egress import describe_egress_loss, parse_allowlist
 from sampan.wire.extensions.egress_formats import add_format_line, strip_format_line
 from sampan.wire.extensions.labels import CONTAINER, SERVICE, check_labels
+
+
+def test_a_rollback_to_one_port_of_an_allowed_host_is_no_loss():
+    assert describe_egress_loss("a.test", "a.test:80") == ""
+    assert describe_egress_loss("a.test:80", "a.test") == "its egress allowlist has a.test again"
 
 
 def test_entries_are_normalized():

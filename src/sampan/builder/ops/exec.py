@@ -183,7 +183,11 @@ class RunOp(BaseComponent):
             )
             await self.tools.workers.run(_make_volumes, work, self.record.config.Volumes or {})
             await self.tools.workers.run(make_mount_points, work, step.mounts)
-            code = await self.tools.session.run(step, partial(_forward_output, emit))
+            code = await self.tools.session.run(
+                step,
+                partial(_forward_output, emit),
+                lambda text: emit(progress.UserNotice(text, is_warning=True)),
+            )
             if code not in program.exit_codes:
                 await self._warn_if_unrunnable(state, emit)
                 failed_step = await self._preserve_snapshots(inputs, work, ready)

@@ -23,6 +23,7 @@ from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.observe import list_containers
 from sampan.errors import SampanError
 from sampan.lib.records import LightRecord, replace
+from sampan.wire.extensions.labels import HOOK_HAS_LABELS
 
 
 def list_start_hooks(
@@ -62,6 +63,7 @@ def make_hook_body(
         **hook.labels,
         **{key: body["Labels"][key] for key in (labels.PROJECT, labels.SERVICE, labels.VERSION)},
         labels.HOOK: "pre_start",
+        HOOK_HAS_LABELS: "true",
     }
     body["Healthcheck"] = {"Test": ["NONE"]}
     return body

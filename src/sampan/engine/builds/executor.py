@@ -27,6 +27,7 @@ from sampan.builder.executor import (
     ExecStep,
     InteractiveContainer,
     OnOutput,
+    OnWarning,
     StepMount,
     StepOverrides,
     StepSession,
@@ -147,12 +148,16 @@ class BuildExecutor:
         finally:
             await network.close()
 
-    async def run_restricted(self, step: ExecStep, host: HostSettings, output: OnOutput) -> int:
+    async def run_restricted(
+        self, step: ExecStep, host: HostSettings, output: OnOutput, warn: OnWarning | None
+    ) -> int:
         """Run a step in a sandbox of its own, so that its output can name what was blocked."""
         async with self._open_session(_merge_step_settings(host, step.overrides)) as session:
             code = await self.run(step, host, session.network, output)
         if report := session.network.describe_egress():
             await output(report.encode(), False)
+            if warn and code == 0:  # a terminal display erases the output of a successful step
+                warn(f"[Warning] {report.rstrip()}")
         return code
 
     async def run(
@@ -418,7 +423,7 @@ class _Session(Struct, frozen=True):
     host: HostSettings
     network: BuildNetwork
 
-    async def run(self, step: ExecStep, output: OnOutput) -> int:
+    async def run(self, step: ExecStep, output: OnOutput, warn: OnWarning | None = None) -> int:
         """Run a build step once a slot is free, and return its exit code.
 
         A frontend, which has `stdio_handler`, takes no slot.
@@ -426,7 +431,7 @@ class _Session(Struct, frozen=True):
         # A frontend waits for the steps that it starts, so holding a slot could deadlock.
         async with self.executor.slots.acquire() if step.stdio_handler is None else nullcontext():
             if get_allowlist_text(self.host):
-                return await self.executor.run_restricted(step, self.host, output)
+                return await self.executor.run_restricted(step, self.host, output, warn)
             return await self.executor.run(step, self.host, self.network, output)
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[InteractiveContainer]:

@@ -8,6 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.engine.causes import get_current_cause
 from sampan.engine.containers.create.mounts import MountPlan, plan_mounts
 from sampan.engine.containers.features import ContainerFeature, RunEnvironment
@@ -23,6 +25,7 @@ from sampan.wire.extensions.labels import (
     COMPOSE_PREFIX,
     CONTAINER,
     EGRESS,
+    HOOK_HAS_LABELS,
     SOCKET,
     check_labels,
     find_misplaced_access_label,
@@ -30,6 +33,7 @@ from sampan.wire.extensions.labels import (
 )
 from sampan.wire.recorder.commands import join_command
 
+_HOOK_LABEL = f"{COMPOSE_PREFIX}hook"
 _COMPOSE_READ_TIMEOUT_S = 3.0  # the files may be on an unresponsive disk
 
 
@@ -39,6 +43,22 @@ class EgressChecks(ContainerFeature, kw_only=True):
     full_sockets: tuple[Path, ...]
     # Given Compose files and a service, returns the key under which the label is misplaced, or "".
     read_misplaced: Callable[[Sequence[str], str], str]
+
+    async def adapt_request(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
+        """Give a `pre_start` hook the allowlist of the replica whose volumes it mounts.
+
+        Docker Compose creates a hook's container without the labels of its service.
+        """
+        labels = request.Labels or {}
+        sources = request.HostConfig.VolumesFrom
+        if _HOOK_LABEL not in labels or EGRESS in read_labels(labels) or not sources:
+            return request, []
+        if HOOK_HAS_LABELS in labels:  # this update may be removing the replica's allowlist
+            return request, []
+        replica = self.registry.get(sources[0].partition(":")[0])
+        if allowlist := replica.control_labels.get(EGRESS):
+            request = replace(request, Labels={**labels, EGRESS: allowlist})
+        return request, []
 
     async def admit(
         self,

@@ -6,8 +6,10 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from sampan.engine.containers.update_aware import UpdateAwareOperations
+from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, json_route, with_body
+from sampan.wire.extensions.labels import EGRESS, find_access_label
 from sampan.wire.filters import Filters
 from sampan.wire.networks import (
     NetworkConnect,
@@ -38,6 +40,10 @@ def make_network_routes(
     """Return the /networks routes; removed networks go to the trash."""
 
     async def create(_call: EngineCall, request: NetworkCreate) -> NetworkCreated:
+        if EGRESS in map(find_access_label, request.Labels or ()):
+            raise InvalidArgument(
+                f"label {EGRESS} restricts nothing on a network: set it on each container"
+            )
         return await networks.create(request)
 
     async def inspect(call: EngineCall) -> NetworkView:

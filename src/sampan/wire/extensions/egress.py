@@ -108,7 +108,12 @@ def describe_egress_loss(current: str | None, previous: str | None) -> str:
         return ""
     if previous is None or AUDIT in _split_words(previous):
         return "its egress allowlist no longer applies"
-    reopened = sorted(set(_split_words(previous)) - {NONE, *_split_words(current)})
+    retained = {NONE, *_split_words(current)}
+    reopened = sorted(
+        word
+        for word in set(_split_words(previous)) - retained
+        if word.partition(":")[0] not in retained  # an entry without a port covers all ports
+    )
     return f"its egress allowlist has {', '.join(reopened)} again" if reopened else ""
 
 

@@ -23,6 +23,7 @@ from sampan.wire.extensions.domain_names import (
 )
 
 COMPOSE_PREFIX = "com.docker.compose."
+HOOK_HAS_LABELS = f"{COMPOSE_PREFIX}hook.sampan_labels"  # the hook has its service's labels
 TASK_LABEL = "com.docker.swarm.task.id"
 
 PREFIX = "org.sampan."
