@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from sampan.engine.backups.coverage import BackupCoverage
 from sampan.engine.containers.io.logs import LogSelection
+from sampan.engine.containers.registry import AmbiguousId
 from sampan.engine.domains.targets import list_domains
 from sampan.engine.events import EngineEvent
 from sampan.errors import InvalidArgument, Unavailable
@@ -77,7 +78,9 @@ class RecorderRouter(BaseComponent, kw_only=True):
         """
         recorder = self.recorder
         await recorder.flush()
-        container = recorder.registry.find(text) if "/" not in text else None
+        container = None
+        with suppress(AmbiguousId):  # a service name such as "db" can also begin several IDs
+            container = recorder.registry.find(text) if "/" not in text else None
         if container and (text == container.name or len(text) >= SHORT_ID_LENGTH):
             return find_subject(container)
         from sampan.recorder.names import (

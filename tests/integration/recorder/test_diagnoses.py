@@ -324,6 +324,14 @@ def test_why_prefers_the_project_of_the_current_directory(
     assert engine.sampan("why", "web").stdout.startswith(f"{name}/web ")
 
 
+def test_service_name_may_be_a_prefix_of_several_container_ids(engine, compose, name):
+    prefixes = set()
+    while (prefix := engine.docker("create", BUSYBOX).stdout[0]) not in prefixes:
+        prefixes.add(prefix)
+    compose("create", **{prefix: SLEEPER})
+    assert engine.sampan("why", prefix).stdout.startswith(f"{name}/{prefix} ")
+
+
 def test_alert_omits_a_command_line_that_the_runtime_quotes(night, compose, name):
     assert (
         "hunter2" in compose("up -d", web={"image": BUSYBOX, "command": ["serve hunter2"]}).stderr

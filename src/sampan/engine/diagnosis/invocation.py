@@ -11,9 +11,11 @@ from sampan.wire.recorder.records import CommandPart
 
 _MAX_FILE_BYTES = 1 << 20
 _MAX_FILES = 8
+_COMMAND_KEY = r"\b(?:command|entrypoint):"
+# The words may span lines. They are in a lookahead, so that a match never consumes the next key.
 _TRUNCATED_COMMAND = re.compile(
-    r"""^[^#\n]{0,200}\b(?:command|entrypoint):\s{1,100}+(?:[>|][-+]?\s)?"""
-    r"(?P<words>[^;&|<>#]{1,2000}+)(?P<operator>[;&|<>]{1,2})",
+    rf"^[^#\n]{{0,200}}{_COMMAND_KEY}(?=\s{{1,100}}+(?:[>|][-+]?\s)?"
+    rf"(?P<words>(?:(?!{_COMMAND_KEY})[^;&|<>#]){{1,2000}})(?P<operator>[;&|<>]{{1,2}}))",
     re.MULTILINE,
 )
 

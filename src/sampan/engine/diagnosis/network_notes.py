@@ -44,7 +44,11 @@ def describe_lookups(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
 
 
 def describe_connections(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
-    """Count the failed connections, and describe where their possible targets listen."""
+    """Count the failed connections, and describe where their possible targets listen.
+
+    The engine probes a domain from inside the container's namespace, so the counters include the
+    probes that were refused during the startup. The namespace sent a reset for each of those.
+    """
     counters = evidence.counters
     if not (counters and evidence.failed_connections):
         return
@@ -52,6 +56,11 @@ def describe_connections(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
     text = f"{share} TCP connection attempts since the start failed"
     if counters.attempted == 1:
         text = "its only TCP connection attempt failed"
+    if DOMAIN in evidence.container.control_labels or evidence.container.kind is TASK:
+        may_all_be_probes = evidence.failed_connections <= counters.resets_sent
+        if may_all_be_probes and not (evidence.has_failed or evidence.local_references):
+            return
+        text += " (this count includes any probes by the engine)"
     yield EvidenceNote("connections", text)
     peers = [peer for peer in evidence.peers if peer.is_resolvable and peer.listening]
     peers.sort(key=lambda peer: not peer.is_looked_up)

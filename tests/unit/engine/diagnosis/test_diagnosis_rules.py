@@ -194,6 +194,8 @@ def test_arguments_are_described_without_their_values(argv, note):
     [
         ("command: python a.py && python b.py", "&&"),
         ("command: >\n  python 'a.py'\n  | tee", "|"),
+        ("db:\n  command: redis-server\nweb:\n  command: python a.py && b", "&&"),
+        ("db: {command: redis-server}\nweb: {<<: *base, command: python a.py; b}", ";"),
         ("command: python a.py\n<<: *base", ""),
         ("command: python a.py  # && b", ""),
         ("# command: python a.py && b", ""),

@@ -24,7 +24,7 @@ from sampan.engine.diagnosis.evidence import (
     PortHolder,
     UnwritableMount,
 )
-from sampan.engine.diagnosis.rules import RULES, apply_rules
+from sampan.engine.diagnosis.rules import RULES, apply_rules, list_notes
 from sampan.linux.tcp_counters import TcpCounters
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
@@ -167,3 +167,14 @@ def test_cause_needs_an_observed_attempt(rule):
     assert not apply_rules(
         replace(evidence, counters=TcpCounters(), resolved_names=(), peers=peers)
     )
+
+
+@pytest.mark.parametrize(
+    ("symptom", "failed", "has_note"), [(RUNNING, 2, False), (RUNNING, 3, True), (EXITED, 2, True)]
+)
+def test_refused_probes_are_not_attributed_to_the_application(symptom, failed, has_note):
+    site = replace(WEB, config=ContainerConfig(Labels={"org.sampan.domain": "shop.localhost"}))
+    counters = TcpCounters(attempted=9, failed=failed, resets_sent=2)
+    notes = list_notes(ContainerEvidence(container=site, symptom=symptom, counters=counters))
+    assert bool(notes) == has_note
+    assert all("probes by the engine" in note.Text for note in notes)
