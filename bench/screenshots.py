@@ -5,7 +5,7 @@ import tempfile
 from pathlib import Path
 
 from bench.speed import dashboard, hub_pages
-from integration.harness import ROOT
+from integration.harness import ROOT, eventually
 from integration.hub.browser import Browser
 
 IMAGES = ROOT / "docs/images"
@@ -25,6 +25,7 @@ def capture_hub():
         hub_pages.open_company_hub(Path(home)) as (hub, administrator),
         Browser() as browser,
     ):
+        eventually(lambda: "being counted" not in administrator.open("/admin"))
         site = f"http://{hub.address}"
         for name, value in administrator.cookies.items():
             browser.send("Network.setCookie", name=name, value=value, url=site)
