@@ -13,7 +13,13 @@ pytestmark = pytest.mark.anyio
 
 async def test_starts_that_hang_on_a_bind_hold_up_no_other_container(world, monkeypatch, tmp_path):
     answers = threading.Event()
-    monkeypatch.setattr(mounts, "create_bind_sources", lambda binds: binds and answers.wait(120))
+
+    def hang(binds):
+        if binds:
+            answers.wait(120)
+        return []
+
+    monkeypatch.setattr(mounts, "create_bind_sources", hang)
 
     hung = [await world.create("true", Binds=[f"{tmp_path}:/m", "v1:/v"]) for _ in range(3)]
     starts = [asyncio.create_task(world.starter.start(task)) for task in hung]
