@@ -7,7 +7,7 @@ from contextlib import suppress
 import yaml
 
 from faults.apps.steps import PROJECTS, REQUEST_ERRORS, STARTUP_TIMEOUT_S, Scenario
-from integration.harness import eventually
+from integration.harness import PATIENCE, eventually
 
 
 class UpgradeScenario(Scenario):
@@ -44,6 +44,8 @@ class UpgradeScenario(Scenario):
         file = self._project / "compose.yaml"
         project = yaml.safe_load(file.read_text())
         project["x-sampan"] = {"update": {"order": "atomic", "snapshot": True}}
+        if PATIENCE > 1:  # on a busy machine, Rails boots for longer than the default timeout
+            project["x-sampan"]["update"]["timeout"] = f"{2 * PATIENCE}m"
         web = project["services"]["web"]
         if "db" in project["services"]:
             web["depends_on"] = ["db"]

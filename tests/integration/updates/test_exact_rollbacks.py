@@ -161,6 +161,19 @@ def test_a_rollback_is_refused_if_its_volume_was_removed(shop):
     assert "needs the volume files-1, which was removed" in shop.run("rollback", status=1)
 
 
+def test_a_stopped_container_follows_a_network_rename_after_a_rollback(shop):
+    shop.services = {"migrate": {"image": BUSYBOX, "command": "true"}}
+    shop.services["web"] = shop.define("web", depends_on=MIGRATED)
+    shop.top_level = {"networks": {"default": {"name": "net-${V}"}}}
+    shop.up(1)
+    shop.up(2)
+    shop.run("rollback")
+    shop.up(2)
+    assert list(shop.engine.inspect("shop-migrate-1")["NetworkSettings"]["Networks"]) == ["net-2"]
+    shop.engine.sampan("network", "rm", "net-1")
+    assert "needs the network net-1, which was removed" in shop.run("rollback", status=1)
+
+
 def test_the_engine_replaces_networks_and_volumes_and_renames_without_its_client(shop):
     shop.update = "atomic"
     for service in shop.services.values():

@@ -197,6 +197,20 @@ def test_an_additional_replica_gets_no_traffic_before_it_is_ready(shop):
     assert resolve().count("Name:") == 2
 
 
+def test_a_download_outlasts_two_updates(shop):
+    shop.has_volume = False
+    shop.begin()
+    with closing(shop.connect("port")) as download, ThreadPoolExecutor() as pool:
+        download.request("GET", "/stream")
+        response = download.getresponse()
+        update = pool.submit(shop.deploy, "two", {"org.sampan.update.drain": "3m"})
+        shop.server.await_page(DOMAIN, "two")
+        shop.deploy("three")
+        (shop.control / "release").touch()
+        assert response.read().startswith(b"x")  # an incomplete response raises an error
+        update.result()
+
+
 def test_a_rollback_with_data_waits_until_the_site_answers(shop):
     shop.begin()
     shop.deploy("two")

@@ -114,7 +114,10 @@ def test_a_busy_dependency_does_not_extend_the_wait_for_a_container_that_ignores
 def test_unchanged_data_of_a_dependency_is_not_mentioned(blog):
     blog.deploy("one")
     assert blog.read_version() == "one"
-    assert "Data:" not in blog.deploy("two", "exit 1", status=1)
+    assert "Data:" not in blog.deploy("two", "exit 1", status=1, update={"snapshot": "true"})
+    # The failure is still what a data rollback undoes, and not the release before it.
+    rollback = blog.engine.sampan("compose", "-p", "blog", "rollback", "--with-data")
+    assert "Rolling back only the data" in rollback.stdout
 
 
 def test_only_the_hooks_of_a_first_start_are_unlimited(blog):

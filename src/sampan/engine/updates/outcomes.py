@@ -24,8 +24,7 @@ def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
     ]
     dependency_names = [
         outcome.Title or describe_volume(outcome.Place)
-        for outcome in outcomes
-        if outcome.Result is DataResult.DEPENDENCY
+        for outcome in list_written_dependencies(outcomes)
     ]
     if dependency_names:
         clauses.append(f"{', '.join(dependency_names)} (a dependency's data) may have been changed")
@@ -81,8 +80,16 @@ def can_revert(outcomes: Sequence[DataOutcome]) -> bool:
     return any(outcome.Result is DataResult.CHANGED for outcome in outcomes)
 
 
+def list_written_dependencies(outcomes: Sequence[DataOutcome]) -> list[DataOutcome]:
+    return [
+        outcome
+        for outcome in outcomes
+        if outcome.Result is DataResult.DEPENDENCY and not outcome.IsUnwritten
+    ]
+
+
 def has_dependency_snapshot(outcomes: Sequence[DataOutcome]) -> bool:
-    return any(outcome.Result is DataResult.DEPENDENCY and outcome.Snapshot for outcome in outcomes)
+    return any(outcome.Snapshot for outcome in list_written_dependencies(outcomes))
 
 
 def merge_outcomes(

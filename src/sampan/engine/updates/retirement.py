@@ -104,6 +104,8 @@ class Retirement(ContainerOperation, kw_only=True):
     ) -> None:
         """Stop the old container, and notify the listener if it exceeded its grace period."""
         await self.stopper.stop(old.id, options.stop_timeout_s, signal_name)
+        if not old.state.pid:  # it was waiting for a restart, so its exit code is that of a crash
+            return
         state = self.registry.get(old.id).state
         had_grace_period = 0 not in {options.stop_timeout_s, old.config.StopTimeout}
         was_graceful = had_grace_period and choose_stop_signal(old) != signal.SIGKILL

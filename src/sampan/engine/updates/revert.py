@@ -48,9 +48,12 @@ class DataReverter(ContainerOperation, kw_only=True):
         if new.state.started_ns:
             own_paths = {location.path for location in locations}
             for location in await self.claims.users.list_writable_sources(dependencies):
-                if location.path not in own_paths and await self._may_be_written(new, location):
+                if location.path not in own_paths:
+                    is_unwritten = not await self._may_be_written(new, location)
                     fallback = await self._make_change_snapshot_outcome(new, location, reason="")
-                    outcomes[location.name] = replace(fallback, Result=DataResult.DEPENDENCY)
+                    outcomes[location.name] = replace(
+                        fallback, Result=DataResult.DEPENDENCY, IsUnwritten=is_unwritten
+                    )
         migrations = {  # with the containers whose data each could reach
             migration.name: [migration, *self.data.list_dependencies([migration])]
             for migration in (self._list_migrations(new, dependencies, change) if change else ())

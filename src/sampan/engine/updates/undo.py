@@ -30,6 +30,7 @@ from sampan.engine.updates.outcomes import (
     get_history_name,
     has_dependency_snapshot,
     list_unresolved,
+    list_written_dependencies,
     make_version_key,
     merge_outcomes,
 )
@@ -82,9 +83,7 @@ class DataReport(Struct, frozen=True):
             text += f"; to revert it, run: {self.command}"
         if self.command:
             text += "\nThat command also reverts what anyone else has written since the snapshot."
-        elif not self.is_rollback and any(
-            outcome.Result is DataResult.DEPENDENCY for outcome in self.outcomes
-        ):
+        elif not self.is_rollback and list_written_dependencies(self.outcomes):
             text += "; without `snapshot: true`, only a backup can restore that data"
         return f"\nData: {text}"
 

@@ -84,6 +84,7 @@ class DataOutcome(Wire, frozen=True, kw_only=True):
     Why: str = ""
     Snapshot: str = ""
     Title: str = ""  # for an anonymous volume: its mount point and service
+    IsUnwritten: bool = False  # no file of this dependency has changed, so messages omit it
 
 
 class FailedUpdate(Wire, frozen=True, kw_only=True):

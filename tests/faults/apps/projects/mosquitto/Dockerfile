@@ -1,4 +1,4 @@
-ARG SUITE
+ARG SUITE=bookworm
 FROM mosquitto-packages:$SUITE
 COPY mosquitto.conf /
 RUN install -d -o mosquitto /mosquitto/data

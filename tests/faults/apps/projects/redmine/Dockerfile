@@ -1,4 +1,4 @@
-ARG SUITE
+ARG SUITE=bookworm
 FROM redmine-packages:$SUITE
 WORKDIR /usr/share/redmine
 ENV RAILS_ENV=production REDMINE_INSTANCE=default
