@@ -136,7 +136,16 @@ def test_status_reports_a_change_that_keeps_a_service_down(blog):
         blog.engine.sampan(*shlex.split(problem["Command"])[1:])
         deploy.result()
     assert blog.read_version() == "one"
+    assert blog.engine.call("GET", "/sampan/projects/blog/releases")[0]["IsActive"]
     eventually(lambda: "change of blog" not in list_problems(blog.engine))
+
+
+def test_a_rollback_has_the_timeout_of_the_current_version(blog):
+    blog.deploy("one", "sleep 4", volumes=["files:/files"], update={"timeout": "1s"})
+    blog.deploy("two", volumes=["files:/files"], update={"timeout": "2m", "snapshot": "true"})
+    assert blog.read_version() == "two"
+    rollback = blog.engine.sampan("compose", "-p", "blog", "rollback", "--with-data")
+    assert "Ready: it listens on port 80" in rollback.stderr
 
 
 def test_log_output_is_progress_only_while_the_old_container_serves(blog):

@@ -104,7 +104,7 @@ class ProjectChanges:
                 self._reporter.working(f"Waiting for change {change['Number']} ({details}){hint}")
             time.sleep(POLL_INTERVAL_S)
         if reported:
-            self._reporter.done("Planning again")
+            self._reporter.done("Ended" if discarded else "Planning again")
 
     def list_releases(self) -> list[ReleaseViewJson]:
         """Return the rows of `compose history`, as ReleaseView objects."""

@@ -121,6 +121,7 @@ class ChangeResources(ContainerOperation, kw_only=True):
         except SampanError:
             if old and not await find_network(self.networking, name):
                 await self.networks.recreate(old, name)
+                run.publish(ChangeEvent(Subject=f"Network {name}", Text="Restored", Phase="done"))
             await self._reconnect(run, name)
             raise
         await self._reconnect(run, name)

@@ -7,6 +7,7 @@ import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -39,7 +40,7 @@ from sampan.engine.updates.requirements import (
     list_baseline_routes,
     make_probe_target,
 )
-from sampan.errors import Conflict
+from sampan.errors import Conflict, InvalidArgument
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.units import NANOS
@@ -126,8 +127,9 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
 
     async def observe(self, container: Container, *, is_rollback: bool) -> ServingBaseline:
         """Return what a container's own processes serve now. A rollback may answer worse."""
+        baseline = make_rollback_baseline(container) if is_rollback else NO_BASELINE
         if container.state.status != "running":
-            return NO_BASELINE
+            return baseline
         listening = await self.workers.run(list_listening_ports, container.state.pid)
         ports = [
             port for port in listening if await self.workers.run(has_listener, container, port)
@@ -136,7 +138,12 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         routes = [route for route in list_baseline_routes(owner, owner) if route.port in ports]
         statuses = await probe_baseline(find_probe_address(owner), routes, self.workers)
         successful = () if is_rollback else list_successful(statuses)
-        return ServingBaseline(frozenset(ports), frozenset(statuses), frozenset(successful))
+        return replace(
+            baseline,
+            ports=frozenset(ports),
+            sites=frozenset(statuses),
+            successful_sites=frozenset(successful),
+        )
 
     async def await_first_ready(
         self,
@@ -193,7 +200,7 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         """
         policy = read_policy((successor or container).control_labels)
         is_new = successor is None or successor.id == container.id
-        limit_s = choose_timeout_s(policy, container)
+        limit_s = max(choose_timeout_s(policy, container), baseline.rollback_timeout_s or 0)
         next_report_s = REPORT_INTERVAL_S
         waited_s = 0.0
         up_s = 0.0
@@ -218,7 +225,7 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
                     await self.workers.run(traffic.poll, current, self.registry.list_all())
                 if not result.is_ready and waited_s > limit_s:
                     if not (may_extend and await self._is_making_progress(current, traffic)):
-                        raise Conflict(_describe_timeout(result, limit_s, is_starting=is_starting))
+                        raise _make_timeout(result, limit_s, baseline, is_starting=is_starting)
                     limit_s += PROGRESS_WINDOW_S
                 if report and not result.is_ready and waited_s >= next_report_s:
                     await report(await self._describe_wait(current, result, waited_s))
@@ -319,9 +326,21 @@ def describe_worse_answer(container: Container, result: Readiness) -> str:
     return f"{container.display_name} now {result.detail}; the previous version answered with 2xx"
 
 
-def _describe_timeout(result: Readiness, limit_s: float, *, is_starting: bool) -> str:
-    """Describe a timeout. More time is advised only for a container that is still starting."""
+def make_rollback_baseline(current: Container) -> ServingBaseline:
+    """Return the baseline that gives a previous version as much time as the current one has."""
+    timeout_s = None
+    with suppress(InvalidArgument):  # the invalid label may be the reason for the rollback
+        timeout_s = read_policy(current.control_labels).timeout_s
+    return ServingBaseline(rollback_timeout_s=timeout_s or 0)
+
+
+def _make_timeout(
+    result: Readiness, limit_s: float, baseline: ServingBaseline, *, is_starting: bool
+) -> Conflict:
+    """Return the error for a timeout. More time is advised only where the setting can help."""
     text = f"{result.detail} after {limit_s:g} s"
     if result.is_worse:
-        return f"{text} ({_WORSE_HINT})"
-    return f"{text} ({_TIMEOUT_HINT})" if is_starting else text
+        text += f" ({_WORSE_HINT})"
+    elif is_starting and baseline.rollback_timeout_s is None:
+        text += f" ({_TIMEOUT_HINT})"
+    return Conflict(text)

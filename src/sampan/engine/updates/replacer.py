@@ -39,12 +39,14 @@ from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.readiness import (
+    NO_BASELINE,
     ReadinessWatch,
     UpdateCancelled,
     check_not_cancelled,
     describe_ready,
     describe_worse_answer,
     list_successful,
+    make_rollback_baseline,
 )
 from sampan.engine.updates.retirement import Retirement, StageListener, StopOptions, ignore_stage
 from sampan.engine.updates.running_requests import RunningRequests
@@ -353,8 +355,12 @@ class Replacer(ContainerOperation, kw_only=True):
     async def _await_ready(self, new: Container, options: ReplaceOptions) -> None:
         """Wait for the successor, reporting the stages "waiting" and "ready". Raises Conflict."""
         report = partial(options.listener, "waiting", new)
+        old = self.registry.find(new.replacement_state.other)
+        baseline = NO_BASELINE
+        if old and self.histories.is_rolled_back(old):
+            baseline = make_rollback_baseline(old)
         try:
-            result = await self.watch.await_ready(new, new, report)
+            result = await self.watch.await_ready(new, new, report, baseline=baseline)
         except Conflict as error:
             raise Conflict(f"the new container {error.message}") from error
         if result.is_worse:

@@ -25,6 +25,8 @@ class ServingBaseline(Struct, frozen=True):
     ports: frozenset[int] = frozenset()
     sites: frozenset[str] = frozenset()
     successful_sites: frozenset[str] = frozenset()  # answered with 2xx
+    # Only in a rollback: that container's `timeout`, or 0. The previous version's can't be raised.
+    rollback_timeout_s: float | None = None
 
 
 def derive_baseline_requirements(

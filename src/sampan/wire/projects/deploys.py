@@ -180,6 +180,7 @@ class RollbackPreview(Wire, frozen=True, kw_only=True):
     Jobs: list[str] = []
     Data: DataRollbackResult = DataRollbackResult(Snapshots={})
     Warnings: list[str] = []
+    IsNoop: bool = False  # the project already runs that release, and no failure has left anything
 
 
 class DiscardResult(Wire, frozen=True, kw_only=True):

@@ -106,6 +106,7 @@ class RollbackPreviewJson(TypedDict, total=False):
     Jobs: list[str]
     Data: DataRollbackResultJson
     Warnings: list[str]
+    IsNoop: bool
 
 
 class DiscardResultJson(TypedDict, total=False):

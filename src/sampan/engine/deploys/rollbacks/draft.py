@@ -91,7 +91,7 @@ def build_preview(draft: RollbackDraft, target: DeployTarget) -> RollbackPreview
         Migrations=sorted(draft.migrations),
         Removals=[container.name for container in draft.removals],
         Jobs=[job.Name for job in target.Jobs],
-        Warnings=_warn_of_modified(draft) + draft.warnings + skipped,
+        Warnings=_warn_of_reversal(draft) + _warn_of_modified(draft) + draft.warnings + skipped,
     )
 
 
@@ -118,3 +118,16 @@ def _warn_of_modified(draft: RollbackDraft) -> list[str]:
                     "only recorded changes are undone"
                 )
     return warnings
+
+
+def _warn_of_reversal(draft: RollbackDraft) -> list[str]:
+    """Warn if a rollback reverses one that later changes have followed, which is easy to miss."""
+    releases = set(draft.choice.record.Releases.values())
+    for entry in draft.entries[:-1] if draft.request.To is None else ():
+        if (
+            entry.Rollback
+            and changes.is_release(entry)
+            and (rejected := releases.intersection(entry.Rollback.DataChanges.values()))
+        ):
+            return [f"release {max(rejected)} was rolled back before, in change {entry.Number}"]
+    return []

@@ -153,7 +153,8 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
                 f"nothing to roll back: release {release} is running already",
                 hint="select an earlier release from `sampan compose history` with --to",
             )
-        return RollbackPlan(target, choice.record, data, build_preview(draft, target))
+        preview = replace(build_preview(draft, target), IsNoop=is_noop)
+        return RollbackPlan(target, choice.record, data, preview)
 
     async def _plan_service(self, draft: RollbackDraft, service: str) -> None:
         """Add the rollback of one service to `draft`: a target service, removals or a warning.

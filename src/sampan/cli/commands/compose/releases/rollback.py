@@ -61,6 +61,8 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
         return 0
     preview = changes.preview_rollback(request)
     context.println(preview["Summary"])
+    if request.get("Cancelled") and preview.get("IsNoop"):
+        return 0
     if not (change := preview["Undelivered"]):
         _check_previous(context, name, preview["Previous"], preview["Migrations"])
         _print_data_restores(context, preview["Data"])
