@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from sampan.engine.backups.coverage import BackupCoverage
 from sampan.engine.containers.io.logs import LogSelection
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import AmbiguousId
 from sampan.engine.domains.targets import list_domains
 from sampan.engine.events import EngineEvent
@@ -78,9 +79,7 @@ class RecorderRouter(BaseComponent, kw_only=True):
         """
         recorder = self.recorder
         await recorder.flush()
-        container = None
-        with suppress(AmbiguousId):  # a service name such as "db" can also begin several IDs
-            container = recorder.registry.find(text) if "/" not in text else None
+        container = self._find_container(text)
         if container and (text == container.name or len(text) >= SHORT_ID_LENGTH):
             return find_subject(container)
         from sampan.recorder.names import (
@@ -115,10 +114,16 @@ class RecorderRouter(BaseComponent, kw_only=True):
                 raise
             return swarm_subject
 
+    def _find_container(self, text: str) -> Container | None:
+        try:
+            return self.recorder.registry.find(text) if "/" not in text else None
+        except AmbiguousId:  # a service name such as "db" can also begin several IDs
+            return None
+
     async def _dismiss(self, call: EngineCall) -> object:
         """Dismiss the problem of `name`, a subject or a container name; return the new fact."""
         text = call.text("name")
-        container = self.recorder.registry.find(text) if "/" not in text else None
+        container = self._find_container(text)
         is_named = container and text == container.name
         return await self.recorder.dismiss(
             find_subject(container) if container and is_named else text

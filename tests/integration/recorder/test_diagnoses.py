@@ -330,6 +330,7 @@ def test_service_name_may_be_a_prefix_of_several_container_ids(engine, compose, 
         prefixes.add(prefix)
     compose("create", **{prefix: SLEEPER})
     assert engine.sampan("why", prefix).stdout.startswith(f"{name}/{prefix} ")
+    assert "Multiple IDs" not in engine.sampan("alerts", "dismiss", prefix, check=False).stderr
 
 
 def test_alert_omits_a_command_line_that_the_runtime_quotes(night, compose, name):
