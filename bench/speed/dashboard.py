@@ -136,7 +136,8 @@ def run_night(given):
                     browser.open(served.home + WEB)
                     if given.readme.write_bytes(browser.picture()) > MOST_BYTES:
                         yield f"{given.readme} is too large"
-            yield from look_at(served, NIGHT, given)
+            else:
+                yield from look_at(served, NIGHT, given)
 
 
 if __name__ == "__main__":
@@ -146,7 +147,7 @@ if __name__ == "__main__":
     parser.add_argument("--seconds", type=int, default=300, help="idle, and with an open overview")
     parser.add_argument("--axe", type=Path, help="axe.min.js of the npm package axe-core")
     parser.add_argument("--pictures", type=Path, help="a folder for screenshots")
-    parser.add_argument("--readme", type=Path, help="with night: the file for the README's picture")
+    parser.add_argument("--readme", type=Path, help="with night: only write the README's picture")
     arguments = parser.parse_args()
     faults = list((run_night if arguments.scene == "night" else run_crowd)(arguments))
     sys.stdout.write("\n".join([*faults, f"{len(faults)} faults\n"]))
