@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from integration.harness import SAMPAN
+from integration.harness import BUSYBOX, SAMPAN
 
 from .terminals import Terminal
 
@@ -60,3 +60,13 @@ def test_a_second_interrupt_kills_what_would_not_stop(project, terminal):
     up.until("Killed")
     assert up.end() == 130
     assert project.engine.read_state("proj-one-1")["ExitCode"] == 137
+
+
+def test_an_interrupted_build_does_not_remain_shown_as_building(project, terminal):
+    (project.folder / "Dockerfile").write_text(f"FROM {BUSYBOX}\nRUN echo sleep''ing; sleep 600\n")
+    (project.folder / "build.yaml").write_text("services: {app: {build: .}}")
+    up = terminal("-f", "build.yaml", "up", "-d")
+    up.until("sleeping")
+    up.type("\x03")
+    up.until("Canceled")
+    assert up.end() == 130

@@ -118,6 +118,9 @@ def build_services(
             try:
                 with redirect_stderr(sys.stdout):
                     BUILD.run(cli, flags, positionals)
+            except KeyboardInterrupt:
+                reporter.failed("Canceled")
+                raise
             except Exit as error:
                 reporter.failed(detail=error.message)
                 reason = error.message.removeprefix("ERROR: failed to solve: ")
