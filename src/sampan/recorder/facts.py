@@ -84,7 +84,17 @@ class Problem(Struct, frozen=True):
     # The service whose alerts include this finding.
     alerted_with: str = field(name="told_with", default="")
     failed_update: RecordedFact | None = None  # in a swarm; later failures must not hide it
-    is_superseded: bool = False  # an update or start failed, and the container was replaced
+    is_superseded: bool = False  # the container was replaced; see `is_superseded_by`
+
+    @property
+    def is_crash_loop(self) -> bool:
+        return self.failure.Kind in CRASH_KINDS and self.crashes >= CRASH_LOOP_THRESHOLD
+
+    def is_superseded_by(self, later: RecordedFact) -> bool:
+        """Return whether `later` replaced the container of a crash loop, failed update or start."""
+        if self.is_crash_loop:
+            return _is_replacement(self.failure, later)
+        return is_superseded_by(self.failure, later)
 
     def is_worsened_by(self, failure: RecordedFact, *, is_down: bool) -> bool:
         """Return whether a further failure warrants its own alert.
@@ -113,20 +123,24 @@ class Problem(Struct, frozen=True):
         The detail also mentions an earlier failed swarm update, or a deploy that superseded it.
         """
         failure = replace(self.failure, Since=self.since_s)
-        if failure.Kind in CRASH_KINDS and self.crashes >= CRASH_LOOP_THRESHOLD:
+        if self.is_crash_loop:
             count = (
                 f"{self.crashes} failures in {format_rough_duration(failure.Time - self.since_s)}"
             )
-            what = f"{'was' if is_resolved else 'is'} in a crash loop ({count}): it {failure.What}"
+            verb = "was" if is_resolved or self.is_superseded else "is"
+            what = f"{verb} in a crash loop ({count}): it {failure.What}"
             failure = replace(failure, Kind=CRASH_LOOP, What=what)
         update = self.failed_update
         if update and update != self.failure:
             detail = f"{failure.Detail}; before that it {update.What}{update.Detail}"
             failure = replace(failure, Detail=detail)
         if self.is_superseded:
-            failure = replace(
-                failure, Detail=f"{failure.Detail}; a later deploy replaced that version"
+            note = (
+                "that container has since been replaced"
+                if self.is_crash_loop
+                else "a later deploy replaced that version"
             )
+            failure = replace(failure, Detail=f"{failure.Detail}; {note}")
         return add_text(failure)
 
 
@@ -139,8 +153,11 @@ def rate_severity(failure: RecordedFact, *, is_down: bool = False) -> int:
 
 def is_superseded_by(failure: RecordedFact, later: RecordedFact) -> bool:
     """Return whether `failure` is a failed update or start whose container `later` replaced."""
-    is_replacement = later.Kind in {CREATED, UPDATED} and later.Container == failure.Container
-    return failure.Kind in {UPDATE_FAILED, START_FAILED} and is_replacement
+    return failure.Kind in {UPDATE_FAILED, START_FAILED} and _is_replacement(failure, later)
+
+
+def _is_replacement(failure: RecordedFact, later: RecordedFact) -> bool:
+    return later.Kind in {CREATED, UPDATED} and later.Container == failure.Container
 
 
 def is_update_pending(failure: RecordedFact, members: Sequence[Container]) -> bool:

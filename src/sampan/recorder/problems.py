@@ -124,7 +124,7 @@ class Problems:
             self._forget(fact.Subject)  # the client has seen the status: it was a foreground run
         elif fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else ENDING_KINDS):
             self.open[fact.Subject] = replace(problem, ending=fact)
-        elif facts.is_superseded_by(problem.failure, fact):
+        elif problem.is_superseded_by(fact):
             self.open[fact.Subject] = replace(problem, is_superseded=True)
         elif fact.Kind == facts.STARTED and not _is_reported(problem):
             self.open[fact.Subject] = replace(problem, ending=None)

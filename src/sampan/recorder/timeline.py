@@ -104,7 +104,8 @@ class Timelines(BaseComponent):
         if subject.endswith("/"):
             return await self._build_for_project(subject, since_s, until_s)
         problem = self.problems.get(subject)
-        if problem and problem.is_superseded:
+        is_exit = problem and problem.failure.Kind in {facts.EXITED, facts.OOM}
+        if problem and problem.is_superseded and not is_exit:  # a crash remains the headline
             problem = None
         return await self._build_for_subject(subject, problem, since_s, until_s)
 

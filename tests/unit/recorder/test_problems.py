@@ -209,3 +209,18 @@ def test_the_exit_of_a_replaced_container_is_not_a_timeline_headline(ended, chos
         fact("stopped", Container=ended, ContainerId="old"),
     ]
     assert choose_headline(told, 0).Kind == chosen
+
+
+@pytest.mark.parametrize("replacement", ["created", "updated"])
+def test_a_crash_loop_is_in_the_past_until_the_replacement_crashes(replacement):
+    problems = make_problems("exited", "exited", "exited")
+
+    def describe_after(later):
+        problems.apply(FactEntry(later), 0)
+        return problems.open["box"].summarize().Text
+
+    assert "is in a crash loop" in describe_after(fact(replacement, Container="another-replica"))
+    text = describe_after(fact(replacement))
+    assert "was in a crash loop" in text
+    assert text.endswith("that container has since been replaced")
+    assert "is in a crash loop" in describe_after(fact("exited"))
