@@ -157,6 +157,11 @@ def _list_repairs(steps: Mapping[str, DeployStep], progress: ChangeProgress) -> 
     return {name for name in reached if not steps[name].is_update}
 
 
+def _creates_after_update(service: TargetService) -> bool:
+    """Return whether a service creates only additional replicas, which wait for its update."""
+    return bool(service.extra_replicas) and not service.list_containers_with(TargetAction.RECREATE)
+
+
 class _StepPlanner:
     def __init__(self, intent: ChangeIntent) -> None:
         self._intent = intent
@@ -241,7 +246,11 @@ class _StepPlanner:
         for service in self._target.Services:
             owners = list_owners(self._target, service)
             referenced = owners | list_linked(self._target, service)
-            if referenced & deferred or any(map(self._is_replaced, owners)):
+            if (
+                referenced & deferred
+                or any(map(self._is_replaced, owners))
+                or _creates_after_update(service)
+            ):
                 deferred.add(service.Name)
             elif service.list_containers_with(TargetAction.CREATE, TargetAction.RECREATE):
                 needs = map(StepKind.CREATE.make_id, referenced)
@@ -273,7 +282,8 @@ class _StepPlanner:
         for dependency in sorted(self._list_dependencies(name)):
             after |= self._plan_service(dependency)
         steps = self._add(StepKind.AWAIT, name, after=after | self._plan_drains(service))
-        if service.list_containers_with(TargetAction.CREATE, TargetAction.RECREATE):
+        creates = service.list_containers_with(TargetAction.CREATE, TargetAction.RECREATE)
+        if creates and not _creates_after_update(service):
             steps |= self._add(StepKind.CREATE, name, needs=steps)
         if service.Hooks.PreStart:
             steps |= self._add(StepKind.PRE_START, name, needs=steps)
@@ -281,6 +291,7 @@ class _StepPlanner:
         if self._is_replaced(name):
             steps |= self._add(StepKind.REPLACE, name, needs=steps)
         if service.extra_replicas:
+            steps |= self._add(StepKind.CREATE, name, needs=steps)
             steps |= self._add(StepKind.SCALE_UP, name, needs=steps)
         if service.list_containers_with(TargetAction.RESTART):
             steps |= self._add(StepKind.RESTART, name, needs=steps)

@@ -266,3 +266,13 @@ def test_a_sidecar_that_needs_a_dependent_of_its_owner_is_replaced_separately():
         define_service("client", TargetAction.REPLACE, needs=["api"], owner="vpn"),
     ]
     assert map_units(DeployTarget(Services=services)) == {"agent": "vpn"}
+
+
+def test_an_additional_replica_is_created_only_after_the_update():
+    intent = define_change(["plain"], "up")
+    intent.target.Services[0].Containers.append(
+        TargetContainer(Name="extra", Action=TargetAction.CREATE)
+    )
+    steps = plan_steps(intent)
+    assert "replace plain0" in steps["create plain0"].needs
+    assert "create plain0" in steps["scale-up plain0"].needs
