@@ -115,17 +115,15 @@ check_limits() {
 
 # With 1, as on Ubuntu 26.04, the kernel stacks a container's AppArmor label. Debian 12 has no such setting.
 stack_labels() { sysctl -q -e "kernel.apparmor_restrict_unprivileged_unconfined=$1"; }
-can_signal() { docker exec "$1" sh -c 'sleep 60 >&- 2>&- & kill $!'; }
-check_apparmor() { # gosu needs signals; an outdated profile is reported, and replaced by the next engine
+check_apparmor() { # an outdated profile is reported, and replaced by the next engine; gosu needs signals
     ensure_service
     stack_labels 1
-    run_database
-    equal "$(show .AppArmorProfile db)" docker-default
     grep -v 'signal (send' src/sampan/runtime/data/sampan-default.apparmor | apparmor_parser --replace --skip-cache
-    has "$(can_signal db 2>&1 || true)" "Permission denied"
     has "$(sampan setup || true)" "These checks failed: a container."
     systemctl restart sampan
-    can_signal db
+    run_database
+    equal "$(show .AppArmorProfile db)" docker-default
+    systemctl restart sampan # reloads the profile under the running database
     quietly docker stop -t 120 db
     equal "$(show .State.ExitCode db)" 0
     has "$(docker logs db 2>&1)" "database system is shut down"

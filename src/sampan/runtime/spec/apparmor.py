@@ -108,7 +108,7 @@ def prepare_profile(
 
 
 def refresh_profile() -> None:
-    """Replace a loaded sampan-default with this version's, also for running containers. Blocks."""
+    """Replace a loaded sampan-default with this version's, unless it is customized. Blocks."""
     if is_loaded(OWN_PROFILE, _PROFILES_FILE) and not _is_customized(OWN_PROFILE):
         _load_own_profile()
 
