@@ -90,7 +90,7 @@ def test_a_start_that_fails_at_boot_is_tried_again(engine, tmp_path):
 
 
 def moment(state):
-    return datetime.fromisoformat(state["StartedAt"][:26])
+    return datetime.fromisoformat(state["StartedAt"])
 
 
 def test_waiting_for_a_restart_outlives_the_daemon(engine):
