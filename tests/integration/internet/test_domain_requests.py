@@ -161,9 +161,11 @@ def test_a_rejected_email_address_is_not_used_after_its_removal(either):
     either.reload()
     run_site(either, "web", "rejected.test")
     eventually(lambda: "contact" in either.sampan("domains").stdout.lower())
-    either.configure()
+    either.configure(email="")
     either.reload()
     either.await_page("rejected.test", "web")
+    either.configure()  # the server is shared
+    either.reload()
 
 
 def test_project_domains_are_added_together_and_a_bad_one_is_not_retried_per_reload(either):
