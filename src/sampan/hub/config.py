@@ -249,8 +249,9 @@ def make_hub_parser() -> argparse.ArgumentParser:
         help="garbage collection interval (default 1h; 0: disabled)")  # fmt: skip
     add("--audit-age", dest="audit_age_s", type=parse_duration_s, metavar="TIME",
         help="audit log retention (default 365d; 0: forever)")  # fmt: skip
-    add("--vulnerability-db", "--known-faults", dest="known_faults", metavar="PATH",
+    add("--vulnerability-db", dest="known_faults", metavar="PATH",
         help="vulnerability database (OSV): a directory or an archive")  # fmt: skip
+    add("--known-faults", metavar="PATH", help="the earlier name of --vulnerability-db")
     _add_automation_flags(parser)
     _add_mirror_flags(parser)
     return parser
@@ -268,9 +269,10 @@ def _add_account_flags(parser: argparse.ArgumentParser) -> None:
     add_logins_flag(parser)
     add("--account-quota", type=parse_size, metavar="SIZE",
         help="storage quota per account, like 20g (default 0: unlimited)")  # fmt: skip
-    add("--organization-quota", "--organisation-quota", dest="organisation_quota",
-        type=parse_size, metavar="SIZE",
+    add("--organization-quota", dest="organisation_quota", type=parse_size, metavar="SIZE",
         help="storage quota per organization (default 0: unlimited)")  # fmt: skip
+    add("--organisation-quota", type=parse_size, metavar="SIZE",
+        help="the earlier name of --organization-quota")  # fmt: skip
     add("--private-repositories-per-account", type=parse_count, metavar="N",
         help="private repositories per account or organization (default unlimited)")  # fmt: skip
     add(
