@@ -84,6 +84,17 @@ def test_a_failed_sqlite_migration_is_reverted_also_after_kills(engine, tmp_path
     assert migrations.kill_in_sqlite_migrations(shop, 2, seed=0).faults == []
 
 
+def test_a_retry_that_writes_nothing_still_reports_the_data_of_a_dependency(engine, tmp_path):
+    database = f"{{image: '{BUSYBOX}', command: sleep 600, volumes: ['./db:/db']}}"
+    site = Writer(engine, tmp_path, more=f"depends_on: [db]\n  db: {database}")
+    with site.on_trial():
+        (tmp_path / "db/half-migrated").touch()
+    warning = "(a dependency's data) may have been changed"
+    assert warning in site.said
+    for _ in range(2):
+        assert warning in site.fail()
+
+
 def test_rollback_with_data_undoes_migrations_of_postgresql(engine, tmp_path):
     shop = migrations.Shop(engine, tmp_path, postgres=True, data="./data")
     shop.begin()

@@ -8,7 +8,7 @@ from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import describe_volume
 from sampan.wire.extensions.labels import COMPOSE_PREFIX
-from sampan.wire.projects.replacement import DataOutcome, DataResult, FailedUpdate
+from sampan.wire.projects.replacement import DataOutcome, DataResult, FailedUpdate, ProjectChange
 from sampan.wire.recorder.commands import join_command
 
 
@@ -85,6 +85,26 @@ def list_written_dependencies(outcomes: Sequence[DataOutcome]) -> list[DataOutco
         outcome
         for outcome in outcomes
         if outcome.Result is DataResult.DEPENDENCY and not outcome.IsUnwritten
+    ]
+
+
+def carry_dependency_writes(
+    changes: Sequence[ProjectChange], outcomes: Sequence[DataOutcome]
+) -> list[DataOutcome]:
+    """Return the outcomes, with a dependency as written if a failure in `changes` has left it so.
+
+    A retry of a half-finished migration may write nothing, and the data still needs a rollback.
+    """
+    written = {
+        outcome.Place
+        for change in changes
+        if not change.DataReturned
+        for failure in change.Failed
+        for outcome in list_written_dependencies(failure.Data)
+    }
+    return [
+        replace(outcome, IsUnwritten=False) if outcome.Place in written else outcome
+        for outcome in outcomes
     ]
 
 

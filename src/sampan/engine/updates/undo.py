@@ -26,6 +26,7 @@ from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.outcomes import (
     add_served_clients_warning,
     can_revert,
+    carry_dependency_writes,
     describe_outcomes,
     get_history_name,
     has_dependency_snapshot,
@@ -221,6 +222,8 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         earlier = await self.changed_data.find_unresolved(old)
         is_problem = bool(earlier.outcomes) or _is_problem(new, outcomes)
         outcomes = merge_outcomes(earlier.outcomes, outcomes)
+        last_two_changes = self.histories.list_entries(old.history_key)[-2:]
+        outcomes = carry_dependency_writes(last_two_changes, outcomes)
         unresolved = UnresolvedData(outcomes, change.Number if change else 0)
         command = ""
         if can_revert(outcomes) or has_dependency_snapshot(outcomes):
