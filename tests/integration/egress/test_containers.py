@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 
 import pytest
 
@@ -51,7 +52,8 @@ def test_the_suggestion_of_an_audit_allows_exactly_what_was_recorded(server, int
     }
     blocked = {"evil.test": "blocked", f"{EVIL}:80": "blocked"}
     assert statuses == dict.fromkeys(suggestion.split(","), "allowed") | blocked
-    filters = ("--since=1h", "--until=0s", "-f=event=egress", "-f=container=audited")
+    until = f"--until={time.time():.6f}"  # Docker's client rounds a duration down to a second
+    filters = ("--since=1h", until, "-f=event=egress", "-f=container=audited")
     events = server.docker("events", *filters, "--format={{.Actor.Attributes.destination}}")
     assert events.stdout.split() == ["evil.test", EVIL]
     assert "audited" not in server.sampan("status", check=False).stdout
