@@ -22,6 +22,7 @@ from sampan.server.routers.networks import NetworksBackend
 from sampan.wire.extensions.labels import PREFIX
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
+from sampan.wire.node_volumes import NodeVolumes
 from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmInfo
 
 if TYPE_CHECKING:
@@ -164,6 +165,9 @@ class LazySwarm:
 
     async def take_snapshot(self) -> None:
         await (await self.ensure_loaded()).api.take_snapshot()
+
+    async def list_node_volumes(self) -> list[NodeVolumes]:
+        return await (await self.ensure_loaded()).data.list_volumes()
 
     async def send(self, name: str, node: str) -> str:
         """Copy a volume to another node, and return that node's name."""

@@ -10,12 +10,13 @@ from collections.abc import Sequence
 
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
-from sampan.daemon.images import ImageWiring
 from sampan.daemon.instance import Instance
+from sampan.daemon.lazy_wiring import LazyComponents
 from sampan.daemon.subsystems import Subsystems
 from sampan.daemon.swarm_networks import AllNetworks
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.images import SharedImages
+from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.payloads import PayloadFiles
 from sampan.daemon.tasks.roles import SwarmRoles
 from sampan.daemon.tasks.volumes import MovingVolumes
@@ -42,11 +43,12 @@ class SwarmWiring:
         self,
         core: Core,
         subsystems: Subsystems,
-        images: ImageWiring,
+        lazy: LazyComponents,
         containers: ContainerWiring,
         system: SystemInfo,
     ) -> None:
         instance = core.instance
+        images = lazy.images
         userns = subsystems.remapping.userns
         files = MembershipFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
         self.moving = MovingVolumes(
@@ -74,7 +76,10 @@ class SwarmWiring:
             moving=self.moving,
             workers=core.workers,
         )
-        self._roles = SwarmRoles(engine, files.worker_dir, core.config.swarm_etcd, system)
+        self.data = NodeData(lazy.recorder.backups)
+        self._roles = SwarmRoles(
+            engine, files.worker_dir, core.config.swarm_etcd, system, self.data
+        )
         self.find_view = self._roles.find_view
         self._node = SwarmNode(
             files,

@@ -231,9 +231,7 @@ class Daemon:
         from sampan.daemon.swarm_wiring import SwarmWiring  # see swarm_backend.py
 
         assert self._lazy is not None  # only lazy components request the swarm
-        return SwarmWiring(
-            self._core, self._subsystems, self._lazy.images, self._containers, self._system
-        )
+        return SwarmWiring(self._core, self._subsystems, self._lazy, self._containers, self._system)
 
     async def _start_metrics(
         self, containers: ContainerWiring, stack: AsyncExitStack

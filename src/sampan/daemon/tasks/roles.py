@@ -18,6 +18,7 @@ from msgspec import Struct
 from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep_tasks
+from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
 from sampan.engine.causes import SWARM, caused_by
 from sampan.engine.events import EventLog
@@ -74,8 +75,14 @@ class SwarmRoles:
     """
 
     def __init__(
-        self, engine: TaskEngine, directory: Path, external: ExternalEtcd | None, system: SystemInfo
+        self,
+        engine: TaskEngine,
+        directory: Path,
+        external: ExternalEtcd | None,
+        system: SystemInfo,
+        data: NodeData,
     ) -> None:
+        self._data = data
         self._system = system
         self._engine = engine
         self._directory = directory
@@ -87,7 +94,11 @@ class SwarmRoles:
             leader=self._make_leader,
             agent=self._make_agent,
             leave=self._leave,
-            exchange_routes=[*engine.moving.routes(), *engine.shared_images.routes()],
+            exchange_routes=[
+                *engine.moving.routes(),
+                *engine.shared_images.routes(),
+                *data.routes(),
+            ],
             external_etcd=external,
         )
 
@@ -161,6 +172,7 @@ class SwarmRoles:
         services = _ManagerServices(dispatcher, broker, logs, ReplicaView(store, alerts))
         components = [
             FunctionComponent("dispatcher", partial(self._run_dispatcher, services)),
+            FunctionComponent("node data", partial(self._data.run_as_manager, context)),
             FunctionComponent("events", partial(_publish_events, store, self._engine.events)),
             FunctionComponent(
                 "failed updates", partial(report_failed_updates, store, self._engine.events)

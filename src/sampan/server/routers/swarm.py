@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Protocol
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, json_route, with_body
+from sampan.wire.node_volumes import NodeVolumes
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, UnlockKey
 
@@ -23,6 +24,7 @@ class Swarm(Protocol):
     async def leave(self, *, force: bool) -> None: ...
     async def unlock(self, key: str) -> None: ...
     async def take_snapshot(self) -> None: ...
+    async def list_node_volumes(self) -> list[NodeVolumes]: ...
 
 
 def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
@@ -54,6 +56,7 @@ def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
             "POST /swarm/unlock", with_body(UnlockKey, lambda _, k: swarm.unlock(k.UnlockKey))
         ),
         json_route("POST /sampan/swarm/snapshot", lambda _: swarm.take_snapshot(), 204),
+        json_route("GET /sampan/swarm/volumes", lambda _: swarm.list_node_volumes()),
         json_route("GET /nodes", lambda call: swarm.control.nodes.list(call.filters())),
         json_route("GET /nodes/{id}", lambda call: swarm.control.nodes.inspect(call.subject)),
         json_route("POST /nodes/{id}/update", with_body(NodeSpec, update_node)),

@@ -79,8 +79,9 @@ class PeerClient:
         request_body: RequestBody,
         *,
         timeout_s: float | None = None,
+        server: str = MANAGER_NAME,
     ) -> Reply:
-        """Call one manager and return its decoded reply; a `bytes` reply is returned as is.
+        """Call a manager, or the node with id `server`; decode its reply unless that is `bytes`.
 
         `timeout_s` overrides the method's timeout. Raises NodeUnreachable, also for a timeout or a
         malformed reply, or the error that the manager reports.
@@ -88,7 +89,9 @@ class PeerClient:
         try:
             async with (
                 asyncio.timeout(timeout_s or method.timeout_s),
-                self.request(address, method.http_method, method.path, request_body) as response,
+                self.request(
+                    address, method.http_method, method.path, request_body, server=server
+                ) as response,
             ):
                 content = await response.read()
         except TimeoutError as error:
