@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from threading import Event, Thread
 
@@ -48,20 +48,24 @@ def make_change_id() -> str:
     return os.urandom(16).hex()
 
 
-class ProjectChanges:
-    """The changes of one project.
+class BaseChanges:
+    """The requests that are the same for a project and for an atomic stack.
 
     `last_number` and `running` are as of the latest `refresh_head`.
     """
+
+    KIND: str
+    FEATURE: str
+    LOST_HINT: str  # what happens after a lost connection
 
     def __init__(
         self, api: EngineApi, project: str, progress: Progress, warn: Callable[[str], None]
     ) -> None:
         self._client = api.client
         self._project = project
-        self._path = f"/sampan/projects/{quote(project)}"
+        self._path = f"/sampan/{self.KIND}s/{quote(project)}"
         self._progress = progress
-        self._reporter = StepReporter(progress, f"Project {project}")
+        self._reporter = StepReporter(progress, f"{self.KIND.capitalize()} {project}")
         self._warn = warn
         self.last_number = 0
         self.running: RunningChangeViewJson | None = None
@@ -71,7 +75,7 @@ class ProjectChanges:
 
         Returns False if the engine doesn't store changes, or responds with 403 or 404.
         """
-        if not self._client.has_feature(PROJECT_CHANGES):
+        if not self._client.has_feature(self.FEATURE):
             return False
         try:
             head: ProjectHeadJson = self._client.get(f"{self._path}/changes")
@@ -85,9 +89,8 @@ class ProjectChanges:
 
     @property
     def _discard_hint(self) -> str:
-        if not self._client.has_feature(CHANGE_CONTROL):
-            return ""
-        return f"; to end the change at once: {format_discard_command(self._project)}"
+        """Return the end of a message that says how to end the running change, or ""."""
+        return ""
 
     def await_idle(self, *, discarded: int = 0) -> None:
         """Wait until no change is running, reporting the running change and its owner.
@@ -107,15 +110,8 @@ class ProjectChanges:
             self._reporter.done("Ended" if discarded else "Planning again")
 
     def list_releases(self) -> list[ReleaseViewJson]:
-        """Return the rows of `compose history`, as ReleaseView objects."""
+        """Return the rows of the history, as ReleaseView objects."""
         return list(self._client.get(f"{self._path}/releases"))
-
-    def preview_rollback(self, request: RollbackRequestJson) -> RollbackPreviewJson:
-        """Return the RollbackPreview for a RollbackRequest, without changing anything."""
-        preview: RollbackPreviewJson = self._client.post(
-            f"{self._path}/rollback/preview", body=request
-        )
-        return preview
 
     def cancel(self, change: str, *, for_rollback: bool = False) -> None:
         """Ask the engine to cancel the change; `for_rollback` says that a rollback follows."""
@@ -137,33 +133,16 @@ class ProjectChanges:
         query = [("error", error.partition("\n")[0][:1000])]
         return str(self._client.post(f"{self._path}/changes/{change}/finish", query)["Summary"])
 
-    # --- the engine performs the steps ------------------------------------------------------------
-
-    def deploy(self, request: DeployRequestJson, *, is_attached: bool = False) -> None:
-        """Run a deploy. Raises PlanOutdated before any change, and EngineError for a failure.
-
-        An attached `up` handles Ctrl-C itself, by stopping the project.
-        """
-        response = self._post("changes", request)
-        if is_attached:
-            self._follow(response)
-        else:
-            self._follow_or_cancel(response, request["Id"])
-
-    def roll_back(self, request: RollbackRequestJson) -> None:
-        """Run a rollback and report progress; Ctrl-C cancels it. Raises as `deploy` does."""
-        self._follow_or_cancel(self._post("rollback", request), request["Id"])
-
     def join(self, change: str) -> None:
         """Follow a running change to its end. Raises PlanOutdated if it has already finished."""
         self._follow(self._client.call("GET", f"{self._path}/changes/{change}"))
 
-    def _post(self, route: str, request: DeployRequestJson | RollbackRequestJson) -> Response:
+    def _post(self, route: str, request: Mapping[str, object]) -> Response:
         """Submit a change; cancel it if Ctrl-C interrupts the request."""
         try:
             return self._client.post_raw(f"{self._path}/{route}", body=request)
         except KeyboardInterrupt:
-            self.cancel(request["Id"])
+            self.cancel(str(request["Id"]))
             raise
 
     def _follow_or_cancel(self, response: Response, change: str) -> None:
@@ -228,9 +207,49 @@ class ProjectChanges:
                         return
         raise Unavailable(
             f"the connection to the engine was lost during the change of {self._project}",
-            hint="the engine finishes the change, also after a restart; "
-            "`sampan compose history` shows the result",
+            hint=self.LOST_HINT,
         )
+
+
+class ProjectChanges(BaseChanges):
+    """The changes of one project."""
+
+    KIND = "project"
+    FEATURE = PROJECT_CHANGES
+    LOST_HINT = (
+        "the engine finishes the change, also after a restart; "
+        "`sampan compose history` shows the result"
+    )
+
+    @property
+    def _discard_hint(self) -> str:
+        if not self._client.has_feature(CHANGE_CONTROL):
+            return ""
+        return f"; to end the change at once: {format_discard_command(self._project)}"
+
+    def preview_rollback(self, request: RollbackRequestJson) -> RollbackPreviewJson:
+        """Return the RollbackPreview for a RollbackRequest, without changing anything."""
+        preview: RollbackPreviewJson = self._client.post(
+            f"{self._path}/rollback/preview", body=request
+        )
+        return preview
+
+    # --- the engine performs the steps ------------------------------------------------------------
+
+    def deploy(self, request: DeployRequestJson, *, is_attached: bool = False) -> None:
+        """Run a deploy. Raises PlanOutdated before any change, and EngineError for a failure.
+
+        An attached `up` handles Ctrl-C itself, by stopping the project.
+        """
+        response = self._post("changes", request)
+        if is_attached:
+            self._follow(response)
+        else:
+            self._follow_or_cancel(response, request["Id"])
+
+    def roll_back(self, request: RollbackRequestJson) -> None:
+        """Run a rollback and report progress; Ctrl-C cancels it. Raises as `deploy` does."""
+        self._follow_or_cancel(self._post("rollback", request), request["Id"])
 
     # --- the client performs the steps ------------------------------------------------------------
 
