@@ -29,12 +29,13 @@ from sampan.engine.domains.replicas import (
     is_served_by_successor,
     list_uncommitted_sharers,
 )
-from sampan.engine.domains.routes import DomainRoute, derive_pool_key, list_routes
+from sampan.engine.domains.routes import derive_pool_key, list_routes
 from sampan.engine.domains.targets import find_upstream
 from sampan.engine.domains.upstreams import MAX_WAIT_S, WAITING_SOCKET, UpstreamPool, write_pools
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
+from sampan.wire.extensions.domain_routes import DomainRoute
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,6 @@ Caddy learns from `upstreams.py` which slots to use.
 """
 
 import re
-import zlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
@@ -23,7 +22,6 @@ from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.domains.routes import (
-    DomainRoute,
     list_domain_names,
     list_redirects,
     list_routes,
@@ -35,12 +33,16 @@ from sampan.linux.privileges import read_privileges
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort
 from sampan.wire.extensions.domain_names import parse_domains
+from sampan.wire.extensions.domain_routes import (
+    DomainRoute,
+    check_label_combination,
+    derive_address,
+)
 from sampan.wire.extensions.labels import (
     COMPOSE_PREFIX,
     DOMAIN,
     DOMAIN_KEEPALIVE,
     DOMAIN_LOGIN,
-    DOMAIN_REDIRECT,
     find_misplaced_access_label,
     read_labels,
 )
@@ -59,12 +61,6 @@ def list_domains(container: Container) -> dict[str, int]:
     for route in list_routes(container):
         ports.setdefault(route.name, route.port)
     return ports
-
-
-def derive_address(location: str) -> str:
-    """Return the address of a domain with its path, in 127.128.0.0/9."""
-    high, middle, low = zlib.crc32(location.encode()).to_bytes(4)[1:]
-    return f"127.{high | 128}.{middle}.{low % 254 + 1}"
 
 
 def derive_first_slot(location: str) -> str:
@@ -97,20 +93,6 @@ def gains_login(container: Container, registry: ContainerRegistry) -> bool:
     public = {route.location for route in list_routes(old) if route.login is None}
     protected = {route.location for route in list_routes(container) if route.login is not None}
     return bool(public & protected)
-
-
-def _check_labels(container: Container) -> None:
-    """Raise InvalidArgument for labels of domains that can't work together.
-
-    That is a login or redirect without a domain, or a domain that is both served and redirected.
-    """
-    labels = container.control_labels
-    if not labels.get(DOMAIN):
-        for label in (DOMAIN_LOGIN, DOMAIN_REDIRECT):
-            if labels.get(label):
-                raise InvalidArgument(f"label {label} has no effect without the label {DOMAIN}")
-    if both := list_redirects(container).keys() & list_domains(container):
-        raise InvalidArgument(f"{min(both)} is in both {DOMAIN} and {DOMAIN_REDIRECT}: keep one")
 
 
 def _check_network_mode(container: Container) -> None:
@@ -196,7 +178,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
     ) -> tuple[Container, list[str]]:
         """Add the domain warnings. Raises InvalidArgument for invalid labels, unless restored."""
         if not is_restored:
-            _check_labels(container)
+            check_label_combination(container.control_labels)
             await self._check_login_not_misplaced(container)
         if list_routes(container):
             return container, [*warnings, *_list_warnings(container)]

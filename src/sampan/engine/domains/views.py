@@ -12,10 +12,11 @@ from msgspec.structs import replace
 from sampan.engine.containers.record import Container
 from sampan.engine.domains.certificates import CertificateState
 from sampan.engine.domains.replicas import is_listening
-from sampan.engine.domains.routes import DomainRoute, list_routes
+from sampan.engine.domains.routes import list_routes
 from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute
 from sampan.engine.domains.targets import find_upstream
 from sampan.wire.extensions.domain_names import PROTOCOLS
+from sampan.wire.extensions.domain_routes import DomainRoute
 from sampan.wire.extensions.labels import DOMAIN_PROTOCOL
 
 _HANDSHAKE_TIMEOUT_S = 1.0

@@ -1,0 +1,66 @@
+"""The domain labels of a swarm service, which are stored as service labels.
+
+An older node would serve a task's container label by itself, so no task's container has them.
+"""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from sampan.wire.extensions.domain_routes import DomainRoute, read_routes
+from sampan.wire.extensions.labels import (
+    DOMAIN,
+    DOMAIN_LOGIN,
+    KNOWN_LABELS,
+    normalize_word,
+    read_labels,
+)
+from sampan.wire.services import ServiceSpec
+
+IMAGE_PORT = 0  # the port of a route that specifies none; only a task's node knows the image
+
+
+def list_service_routes(service_labels: Mapping[str, str] | None) -> list[DomainRoute]:
+    """Return the routes in a stored service's labels, or in a task's `service_labels`."""
+    return read_routes(read_labels(service_labels), [IMAGE_PORT])
+
+
+def move_domain_labels(spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec with its container's domain labels as service labels, which they replace.
+
+    A service without a domain is returned unchanged.
+    """
+    container = spec.TaskTemplate.ContainerSpec
+    if container is None or not container.Labels:
+        return spec
+    moved = {key: text for key, text in container.Labels.items() if _is_domain_label(key)}
+    replaced = set(map(normalize_word, moved))
+    labels = {
+        key: text
+        for key, text in (spec.Labels or {}).items()
+        if normalize_word(key) not in replaced
+    }
+    if not moved or DOMAIN not in read_labels(labels | moved):
+        return spec
+    remaining = {key: text for key, text in container.Labels.items() if key not in moved}
+    task = replace(spec.TaskTemplate, ContainerSpec=replace(container, Labels=remaining or None))
+    return replace(spec, Labels=labels | moved, TaskTemplate=task)
+
+
+def _is_domain_label(key: str) -> bool:
+    return normalize_word(key) in KNOWN_LABELS and normalize_word(key).startswith(DOMAIN)
+
+
+def needs_new_tasks(old_labels: Mapping[str, str], new_labels: Mapping[str, str]) -> bool:
+    """Return whether a change of a service's domain labels must replace its tasks.
+
+    A renamed domain does not. A changed access control does, so that an entry node that has missed
+    the change reaches no task.
+    """
+    return _extract_task_settings(old_labels) != _extract_task_settings(new_labels)
+
+
+def _extract_task_settings(service_labels: Mapping[str, str]) -> object:
+    labels = read_labels(service_labels)
+    listeners = {(route.port, route.protocol) for route in list_service_routes(labels)}
+    return listeners, labels.get(DOMAIN_LOGIN)
