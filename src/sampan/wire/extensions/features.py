@@ -29,6 +29,7 @@ RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
 SERVICE_LOGS = "service-logs"  # GET /sampan/logs
 STACK_CHECK = "stack-check"  # POST /sampan/services/check
+STACK_RELEASES = "stack-releases"  # /sampan/stacks; a leader that finishes atomic deploys
 STORED_RESTORES = "stored-restores"  # a restore outlives its client; restore --abort
 TRASH_REPLACE = "trash-replace"
 UPDATE_PREVIEW = "update-forecast"  # a container's `forecast`, and a project's `updating`
@@ -63,6 +64,7 @@ FEATURES = (
     READY_PROGRESS,
     STORED_RESTORES,
     STACK_CHECK,
+    STACK_RELEASES,
     SERVICE_LOGS,
 )
 
