@@ -278,3 +278,8 @@ class CreateRequest(ContainerConfig, frozen=True, kw_only=True):
     Runtime: str = ""
     HostConfig: HostSettings = HostSettings()
     NetworkingConfig: NetworkingRequest = NetworkingRequest()
+
+
+def parse_container_mode(mode: str) -> str | None:
+    """Return the name in a mode `container:<name>`; None for other modes."""
+    return mode.removeprefix("container:") if mode.startswith("container:") else None

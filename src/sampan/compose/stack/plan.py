@@ -7,7 +7,6 @@ from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.compose.api import Json
 from sampan.compose.model.model import Project
-from sampan.compose.stack.differences import list_differences, must_replace_tasks
 from sampan.compose.stack.objects import (
     PinImage,
     list_missing_networks,
@@ -15,6 +14,7 @@ from sampan.compose.stack.objects import (
     pair_files,
     pair_services,
 )
+from sampan.wire.service_differences import list_differences, must_replace_tasks
 
 KEEP = "keep"
 ON_UPDATE_LABEL = "org.sampan.on-update"  # this label allows new content in a secret or config

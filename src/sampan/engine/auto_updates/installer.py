@@ -11,7 +11,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.auto_updates.watched import WatchedContainer
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.update_policy import read_policy
@@ -29,6 +28,7 @@ from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, SampanError, Unavailable
 from sampan.oci.digest import Digest
 from sampan.oci.reference import parse_reference
+from sampan.wire.containers import parse_container_mode
 from sampan.wire.extensions.labels import COMPOSE_PREFIX, UPDATE_SETTING
 from sampan.wire.projects.deploys import (
     ContainerTemplate,

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 
 from sampan.engine.containers.create.ports import list_port_requests
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container, NetworkMembership
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.units import NANOS
 from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
+from sampan.wire.containers import parse_container_mode
 from sampan.wire.extensions.labels import UPDATE_SETTING
 
 DEFAULT_READY_TIMEOUT_S = 60.0

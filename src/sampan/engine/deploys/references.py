@@ -9,8 +9,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.wire.containers import CreateRequest, HostSettings, NetworkingRequest
+from sampan.wire.containers import (
+    CreateRequest,
+    HostSettings,
+    NetworkingRequest,
+    parse_container_mode,
+)
 from sampan.wire.projects.deploys import DeployTarget, TargetAction, TargetService
 
 NAMESPACE_MODES = ("NetworkMode", "PidMode", "IpcMode")

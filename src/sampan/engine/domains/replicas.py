@@ -7,7 +7,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import HEALTH_HEALTHY, ROLE_RETIRED, ROLE_STOP_FIRST, Container
 from sampan.engine.containers.update_policy import read_policy
 from sampan.engine.domains.upstreams import MAX_WAIT_S, UpstreamPool
@@ -15,6 +14,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.units import NANOS
 from sampan.linux.net.listeners import list_listening_ports, list_tcp_listeners
 from sampan.network.model import HOST
+from sampan.wire.containers import parse_container_mode
 
 _RESTART_GAP_S = 2.0  # from the stop of a `restart` to its start
 _START_GAP_S = 30.0  # Compose creates a container, stops the old one, and starts the new one

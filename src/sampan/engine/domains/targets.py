@@ -16,7 +16,6 @@ from contextlib import suppress
 from msgspec import field
 
 from sampan.engine.containers.create.mounts import MountPlan
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import ContainerFeature, RunEnvironment
 from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
@@ -32,6 +31,7 @@ from sampan.lib.dependencies import CADDY
 from sampan.linux.privileges import read_privileges
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort
+from sampan.wire.containers import parse_container_mode
 from sampan.wire.extensions.domain_names import parse_domains
 from sampan.wire.extensions.domain_routes import (
     DomainRoute,

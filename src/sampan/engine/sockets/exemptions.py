@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.explicit_settings import SHORT_ID
 from sampan.engine.containers.create.host_binds import DOCKER_SOCKETS
 from sampan.engine.containers.create.mounts import MountPlan, plan_mounts
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.kinds import JOB_RUN, PROJECT_LABEL, RESTORE_TEST, SERVICE_LABEL, TASK
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, MountPoint
@@ -29,7 +28,12 @@ from sampan.engine.sockets import bypasses
 from sampan.engine.sockets.bypasses import BypassCheckInput, SocketBypass, SocketBypassRejected
 from sampan.engine.sockets.reachability import select_sockets
 from sampan.lib.ids import shorten_id
-from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
+from sampan.wire.containers import (
+    ContainerConfig,
+    CreateRequest,
+    HostSettings,
+    parse_container_mode,
+)
 from sampan.wire.extensions.labels import (
     COMPOSE_PREFIX,
     MISPLACED,

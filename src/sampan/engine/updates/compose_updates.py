@@ -34,7 +34,6 @@ from msgspec.structs import replace
 
 from sampan.engine.causes import Cause, caused_by_client, get_current_cause
 from sampan.engine.containers.create.create import CreatedContainer
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.io import injected
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, ROLE_REVERTED, Container
@@ -46,7 +45,7 @@ from sampan.engine.updates.readiness import UpdateCancelled, check_not_cancelled
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import ContainerId, shorten_id
-from sampan.wire.containers import CreateRequest, HostSettings
+from sampan.wire.containers import CreateRequest, HostSettings, parse_container_mode
 from sampan.wire.extensions.labels import COMPOSE_PREFIX, UPDATE_SETTING, read_labels
 from sampan.wire.projects.replacement import AUTO_UPDATE
 

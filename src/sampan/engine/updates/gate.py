@@ -23,7 +23,6 @@ from pathlib import Path
 from msgspec import field
 
 from sampan.engine.containers.create.ports import list_port_requests
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import ContainerFeature, RunEnvironment
 from sampan.engine.containers.record import ROLE_STOP_FIRST, Container
 from sampan.engine.containers.run.health_rules import make_probe
@@ -36,6 +35,7 @@ from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nftwin import NftTwin
 from sampan.linux.net.rtmessages import attributes, pack_text
 from sampan.network.model import HOST
+from sampan.wire.containers import parse_container_mode
 
 log = logging.getLogger(__name__)
 

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent, EventNote
 from sampan.lib.units import NANOS
 from sampan.recorder import facts
 from sampan.recorder.store import RecorderStore, Row
+from sampan.wire.containers import parse_container_mode
 from sampan.wire.extensions.egress import BLOCKED, format_destination
 from sampan.wire.recorder.records import EvidenceNote, RecordedFact
 

@@ -24,7 +24,6 @@ from sampan.engine.containers.create.mounts import MountPlan, NoBindSource, plan
 from sampan.engine.containers.create.names import check_name, generate_name
 from sampan.engine.containers.create.network_plan import plan_networks
 from sampan.engine.containers.create.resolve import Defaults
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import Features
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, ContainerLink, MountPoint
@@ -51,7 +50,7 @@ from sampan.runtime.spec import apparmor, limits, security_options
 from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.seccomp import check_profile
 from sampan.store.images import Image, ImageStore
-from sampan.wire.containers import CreateRequest, HostSettings
+from sampan.wire.containers import CreateRequest, HostSettings, parse_container_mode
 from sampan.wire.extensions.labels import (
     CONTAINER,
     UPDATE,

@@ -19,14 +19,18 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.names import check_length
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import NetworkMembership
 from sampan.errors import InvalidArgument, NotFound
 from sampan.network.bridge.device import derive_mac
 from sampan.network.bridge.interface_settings import is_ipv6_disabled
 from sampan.network.model import BRIDGE, HOST, NONE, EndpointRequest, LocalNetwork
 from sampan.network.service import NodeNetworking
-from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
+from sampan.wire.containers import (
+    ContainerConfig,
+    EndpointSettings,
+    HostSettings,
+    parse_container_mode,
+)
 
 
 async def plan_networks(

@@ -18,6 +18,7 @@ from sampan.wire.containers import (
     EndpointSettings,
     HealthConfig,
     HostSettings,
+    parse_container_mode,
 )
 from sampan.wire.extensions.labels import (
     CONTAINER,
@@ -196,11 +197,6 @@ def check_mac(text: str) -> None:
     """Raise InvalidArgument unless the text is six hex pairs separated by `:` or `-`."""
     if _MAC.fullmatch(text) is None:
         raise InvalidArgument(f"address {text}: invalid MAC address")
-
-
-def parse_container_mode(mode: str) -> str | None:
-    """Return the name in a mode `container:<name>`; None for other modes."""
-    return mode.removeprefix("container:") if mode.startswith("container:") else None
 
 
 def _check_modes(host: HostSettings) -> None:

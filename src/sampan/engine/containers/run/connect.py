@@ -16,7 +16,6 @@ from sampan.engine.containers.create.network_plan import (
     find_network,
     make_endpoint_request,
 )
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, NetworkMembership
 from sampan.engine.containers.registry import NoSuchContainer
@@ -34,7 +33,7 @@ from sampan.network.model import (
     PublishedPort,
 )
 from sampan.network.service import NodeNetworking
-from sampan.wire.containers import EndpointSettings
+from sampan.wire.containers import EndpointSettings, parse_container_mode
 
 log = logging.getLogger(__name__)
 

@@ -9,11 +9,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import ContainerId
 from sampan.network.model import BRIDGE
-from sampan.wire.containers import HostSettings
+from sampan.wire.containers import HostSettings, parse_container_mode
 from sampan.wire.extensions.labels import COMPOSE_PREFIX, EGRESS
 
 FindContainer = Callable[[str], Container | None]

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from sampan import errors
 from sampan.engine.containers.create.links import make_link_rules
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import Features, list_all_port_requests
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import (
@@ -47,7 +46,7 @@ from sampan.network.model import (
 )
 from sampan.network.ports.ruleset import LinkRule
 from sampan.network.service import NodeNetworking
-from sampan.wire.containers import HostSettings
+from sampan.wire.containers import HostSettings, parse_container_mode
 from sampan.wire.extensions.labels import EGRESS
 
 log = logging.getLogger(__name__)

@@ -19,7 +19,6 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.causes import caused_by
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import HEALTH_STARTING, Container, NetworkShare
 from sampan.engine.containers.registry import NoSuchContainer
@@ -34,6 +33,7 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
+from sampan.wire.containers import parse_container_mode
 
 log = logging.getLogger(__name__)
 

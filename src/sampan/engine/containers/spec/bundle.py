@@ -15,7 +15,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.create import links, workdir
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container, Health
 from sampan.engine.containers.run.dependencies import find_network_owner, is_egress_restricted
@@ -41,7 +40,7 @@ from sampan.runtime.spec import apparmor, devices, security_options
 from sampan.runtime.spec.host_limits import HostLimits
 from sampan.runtime.spec.spec_builder import SpecInput, SpecMount, build_spec, list_capabilities
 from sampan.runtime.spec.users import resolve_user
-from sampan.wire.containers import ContainerConfig, Ulimit
+from sampan.wire.containers import ContainerConfig, Ulimit, parse_container_mode
 
 
 class WrittenBundle(Struct, frozen=True):

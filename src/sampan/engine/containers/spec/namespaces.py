@@ -9,7 +9,6 @@ they can share the other namespaces, which belong to it.
 
 from msgspec import Struct
 
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
@@ -20,7 +19,7 @@ from sampan.lib.structs import BaseComponent
 from sampan.linux.idmap import IdMap
 from sampan.linux.userns import UserNamespace
 from sampan.runtime.spec.spec_builder import HOST_NAMESPACE, PRIVATE_NAMESPACE, SpecNamespaces
-from sampan.wire.containers import HostSettings
+from sampan.wire.containers import HostSettings, parse_container_mode
 
 HOST_SHM = "/dev/shm"  # noqa: S108 - the host's, on purpose
 NO_SHM = "none"

@@ -7,8 +7,9 @@ whichever client wrote them.
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from sampan.compose.model.attributes import Json
 from sampan.lib.units import NANOS
+
+Json = dict[str, Any]
 
 DEFAULT_UPDATE_POLICY: Json = {
     "Parallelism": 1,
