@@ -193,6 +193,24 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     virtual_ips: tuple[VirtualIP, ...] = ()
 
 
+class BaselineRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Asks a task's node to probe the task. `domain` and `check` are the next version's labels."""
+
+    id: int
+    domain: str = ""
+    check: str = ""
+
+
+class TaskBaseline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a service's previous version served (orchestrator/baseline.py)."""
+
+    request_id: int = 0
+    ports: tuple[int, ...] = ()
+    sites: tuple[str, ...] | None = ()  # answered below 500; None if that is unknown
+    successful_sites: tuple[str, ...] = ()  # answered with 2xx
+    is_start_first: bool = False
+
+
 class UpdateStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of an update.
 
@@ -203,6 +221,7 @@ class UpdateStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     started_ns: int = 0
     completed_ns: int = 0
     message: str = ""
+    baseline: TaskBaseline | None = None  # until the update completes
 
 
 class JobStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -293,6 +312,8 @@ class TaskStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ports: tuple[PortConfig, ...] = ()
     cpu: int | None = None
     requests: int | None = None
+    domain_port: int = 0  # the container's port for a domain that names no port
+    baseline: TaskBaseline | None = None  # the answer to `Task.baseline_request`
 
 
 class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
@@ -319,6 +340,9 @@ class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
     generic_resources: tuple[GenericResource, ...] = ()
     is_relocating: bool = msgspec.field(name="moves", default=False)
     metered: bool = False
+    baseline: TaskBaseline | None = None  # only for a task of an unfinished update
+    baseline_request: BaselineRequest | None = None
+    is_last: bool = False  # no other task serves while this task drains
 
     @property
     def name(self) -> str:

@@ -32,6 +32,7 @@ HEALTH_ACTIONS = ("none", "kill", "restart", "stop")
 UPDATE = "org.sampan.update"
 UPDATE_SETTING = "org.sampan.update."  # and a key of `x-sampan.update`
 UPDATE_WINDOW = "org.sampan.update-window"
+ATOMIC = "org.sampan.atomic"
 COOLDOWN = "org.sampan.cooldown"
 ALERTS = "org.sampan.alerts"
 SOCKET = "org.sampan.socket"
@@ -168,6 +169,9 @@ class KnownLabel(LightRecord, frozen=True):
 _CONTAINER_DURATION = KnownLabel(
     (CONTAINER,), (), normalize_duration, "a time such as 30s, 12h or 3d"
 )
+_UPDATE_DURATION = KnownLabel(
+    (CONTAINER, TASK, SERVICE), (), normalize_duration, _CONTAINER_DURATION.syntax
+)
 # swarm/service_labels.py rejects invalid values of a service's labels.
 _NUMBER = KnownLabel((SERVICE,), (), str, "a whole number")
 _PORTS = KnownLabel((SERVICE,), (), str, "comma-separated target ports")
@@ -184,7 +188,8 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     f"{UPDATE_SETTING}on-failure": KnownLabel((CONTAINER,), ("stop", "rollback")),
     f"{UPDATE_SETTING}share-volumes": KnownLabel((CONTAINER,), BOOLEAN_VALUES),
     f"{UPDATE_SETTING}snapshot": KnownLabel((CONTAINER,), ("auto", *BOOLEAN_VALUES)),
-    **{UPDATE_SETTING + key: _CONTAINER_DURATION for key in ("drain", "timeout", "monitor")},
+    **{UPDATE_SETTING + key: _UPDATE_DURATION for key in ("drain", "timeout", "monitor")},
+    ATOMIC: KnownLabel((SERVICE,), BOOLEAN_VALUES),
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), BOOLEAN_VALUES),
     SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts_access=True),
     EGRESS: KnownLabel((CONTAINER, TASK), (), str, _EGRESS_SYNTAX, restricts_access=True),

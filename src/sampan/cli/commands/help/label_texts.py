@@ -159,6 +159,12 @@ SWARM = {
     "scale.calm": LabelText(
         "10m", "Scale down only after fewer tasks would have been enough for this long.", "5m"
     ),
+    "atomic": LabelText(
+        "true",
+        "Give tasks readiness checks and connection draining without a domain, and never replace "
+        "a built image with a registry's image. An atomic stack sets this label on its services.",
+        "false",
+    ),
     "rebalance": LabelText(
         "5m",
         "Rebalance tasks after a node has been available again for this long, "
