@@ -40,6 +40,7 @@ from sampan.lib import log as logs
 from sampan.lib.concurrency.tasks import background_tasks, handle_signal
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
+from sampan.lib.tls import import_aiohttp_without_cas
 from sampan.linux.heap import use_single_arena
 from sampan.linux.privileges import check_nesting, read_privileges
 from sampan.runtime.sealed_programs import SELINUX_ENFORCE_FILE
@@ -227,6 +228,7 @@ async def _serve(
     # Startup objects are long-lived; scanning them takes seconds with a thousand containers.
     gc.disable()
     modules = PinnedModules()
+    import_aiohttp_without_cas()
     from sampan.daemon.wiring import Daemon  # imported once the locks are held
 
     stop = asyncio.Event()

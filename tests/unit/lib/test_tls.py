@@ -1,11 +1,12 @@
 """A CA as Docker's manual makes it, with Python's newer, stricter default."""
 
+import os
 import ssl
 import subprocess
 
 import pytest
 
-from sampan.lib.tls import make_client_context
+from sampan.lib.tls import import_aiohttp_without_cas, make_client_context
 
 
 @pytest.fixture
@@ -52,3 +53,12 @@ def test_a_ca_without_key_usage_is_accepted_regardless_of_python_defaults(files,
     shake_hands(make_client_context(files / "ca.pem"), server)
     with pytest.raises(ssl.SSLCertVerificationError):  # certificates are still checked
         shake_hands(make_client_context(), server)
+
+
+@pytest.mark.parametrize("configured", [None, "/etc/company-cas.pem"])
+def test_importing_aiohttp_restores_the_configured_ca_bundle(monkeypatch, configured):
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    if configured:
+        monkeypatch.setenv("SSL_CERT_FILE", configured)
+    import_aiohttp_without_cas()
+    assert os.environ.get("SSL_CERT_FILE") == configured
