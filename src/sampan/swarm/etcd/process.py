@@ -36,6 +36,7 @@ HEARTBEAT_MS = 50
 ELECTION_MS = 300
 SINGLE_MEMBER_HEARTBEAT_MS = 150
 SINGLE_MEMBER_ELECTION_MS = 750
+SINGLE_MEMBER_TIMER_SLACK_NS = 10_000_000
 MAX_TXN_OPS = 4096
 MAX_REQUEST_BYTES = 16 << 20
 QUOTA_BYTES = 2 << 30
@@ -313,8 +314,20 @@ class EtcdProcess:
                 _parse_log_line(line) for line in lines if not _NON_ERROR_LINE.match(line)
             )
             if b"leader" in chunk:
+                if self.settings.is_alone:
+                    _coalesce_timers(process.pid)
                 self._record_leader_event()
         self._record_leader_event()
+
+
+def _coalesce_timers(pid: int) -> None:
+    """Let the kernel merge the timers of a process's threads, if it allows that.
+
+    After each of etcd's ticks, Go's runtime takes several naps of 20 µs, each with its own wakeup.
+    """
+    with suppress(OSError):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            Path(f"/proc/{thread.name}/timerslack_ns").write_text(str(SINGLE_MEMBER_TIMER_SLACK_NS))
 
 
 def _parse_log_line(line: str) -> str:

@@ -38,6 +38,9 @@ class ReachabilityMonitor:
                 for node_id, is_reachable in zip(others, outcomes, strict=True)
                 if not is_reachable
             }
+            if len(self.map_reachable()) == 1:
+                with self._store.watch() as commits:  # another manager can't join without a write
+                    await anext(commits, None)
             await asyncio.sleep(PING_INTERVAL_S)
 
     async def _ping(self, address: str) -> bool:
