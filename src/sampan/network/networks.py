@@ -6,6 +6,7 @@ between, the daemon recreates the bridge, so a bridge is never orphaned.
 """
 
 from collections.abc import Iterable
+from functools import lru_cache
 from ipaddress import ip_network
 from typing import Protocol
 
@@ -22,6 +23,12 @@ class NetworkDocuments(Protocol):
     def put(self, key: str, body: bytes, /) -> None: ...
     def remove_many(self, keys: Iterable[str], /) -> None: ...
     def list_all(self) -> list[tuple[str, bytes]]: ...
+
+
+@lru_cache(4096)
+def _parse_subnet(text: str) -> Net:
+    """Parse a subnet, cached because each new network is compared with all others."""
+    return ip_network(text)
 
 
 class NetworkTable:
@@ -86,7 +93,7 @@ class NetworkTable:
         Config-only networks, isolated copies and disabled IP versions don't count.
         """
         return [
-            ip_network(pool.subnet)
+            _parse_subnet(pool.subnet)
             for network in self._networks.values()
             if network.id != exclude_id and not (network.config_only or network.is_isolated_copy)
             for pool in network.enabled_pools

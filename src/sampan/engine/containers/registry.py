@@ -75,6 +75,8 @@ class ContainerRegistry:
         self._documents = documents
         self._workers = workers
         self._records: dict[ContainerId, Container] = {}
+        self._by_history_key: dict[str, dict[ContainerId, Container]] = {}
+        self._hidden: dict[ContainerId, Container] = {}
         self._names: dict[str, ContainerId] = {}
         self._image_users: dict[str, set[ContainerId]] | None = None  # built lazily
         self._unsynced_ids: set[ContainerId] = set()
@@ -92,7 +94,7 @@ class ContainerRegistry:
         """
         for _, body in await self._workers.run(self._documents.list_all):
             container = record.decode(body)
-            self._records[container.id] = container
+            self._put(container)
             self._names[container.name] = container.id
             if container.state.restarting:
                 self.restarting_at_load[container.id] = container
@@ -148,7 +150,11 @@ class ContainerRegistry:
 
     def list_hidden(self) -> Containers:
         """Return the hidden containers of all unfinished updates."""
-        return [container for container in self._records.values() if container.replacement]
+        return sorted(self._hidden.values(), key=_get_created_ns)
+
+    def list_by_history_key(self, key: str) -> Containers:
+        """Return the containers of a project or lineage, including hidden ones, oldest first."""
+        return sorted(self._by_history_key.get(key, {}).values(), key=_get_created_ns)
 
     def __contains__(self, identifier: str) -> bool:
         return identifier in self._records
@@ -175,7 +181,8 @@ class ContainerRegistry:
         """Commit new containers whose names have been reserved: all or none."""
         bodies = {container.id: record.encode(container) for container in containers}
         await self._workers.run(self._documents.put_many, bodies)
-        self._records.update((container.id, container) for container in containers)
+        for container in containers:
+            self._put(container)
         self._image_users = None
 
     async def update(self, identifier: ContainerId, change: RecordChange) -> Container:
@@ -205,9 +212,25 @@ class ContainerRegistry:
             self._names.update((container.name, container.id) for container in changed)
         return changed
 
+    def _put(self, container: Container) -> None:
+        """Add or replace a record in memory, and in the indexes."""
+        if previous := self._records.get(container.id):
+            self._unindex(previous)
+        self._records[container.id] = container
+        self._by_history_key.setdefault(container.history_key, {})[container.id] = container
+        if container.replacement:
+            self._hidden[container.id] = container
+
+    def _unindex(self, container: Container) -> None:
+        key = container.history_key
+        self._hidden.pop(container.id, None)
+        del self._by_history_key[key][container.id]
+        if not self._by_history_key[key]:
+            del self._by_history_key[key]
+
     def _replace(self, current: Container, changed: Container) -> None:
         """Swap a record in memory; drop the cache of image users if its mounts changed."""
-        self._records[current.id] = changed
+        self._put(changed)
         if changed.mounts is not current.mounts:
             self._image_users = None
 
@@ -257,7 +280,7 @@ class ContainerRegistry:
         """
         async with self._lock_record(identifier) as current:
             await self._workers.run(self._documents.remove, identifier)
-            del self._records[identifier]
+            self._unindex(self._records.pop(identifier))
             self._image_users = None
             if self._names.get(current.name) == identifier:
                 del self._names[current.name]

@@ -53,8 +53,8 @@ class ChangeJournal(ContainerOperation, kw_only=True):
         """
         return [
             container
-            for container in self.registry.list()
-            if container.history_key == key
+            for container in self.registry.list_by_history_key(key)
+            if container.replacement is None
             and container.kind.is_updated
             and f"{COMPOSE_PREFIX}hook" not in container.explicit_labels
             and (get_service(container) or not container.project)

@@ -238,13 +238,15 @@ class Provisioner:
         """
         if network.driver != BRIDGE or network.is_isolated_copy:
             return []
+        subnets = [ip_network(pool.subnet) for pool in network.enabled_pools]
         return [
-            f"subnet {pool.subnet} overlaps with {entry.network} of the host's interface "
+            f"subnet {subnet} overlaps with {entry.network} of the host's interface "
             f"{link.name}: addresses in it may become unreachable"
-            for index, entry in self._netlink.list_addresses()
-            if index != self._indexes.get(network.id) and not entry.is_link_local
-            for pool in network.enabled_pools
-            if find_overlap(ip_network(pool.subnet), [entry.network])
+            for subnet in subnets
+            for index, entry in self._netlink.list_addresses(version=subnet.version)
+            if find_overlap(subnet, [entry.network])
+            and index != self._indexes.get(network.id)
+            and not entry.is_link_local
             and (link := self._netlink.find_link_by_index(index))
         ]
 

@@ -145,3 +145,16 @@ class CountingDict(dict):
     def values(self):
         self.walks += 1
         return super().values()
+
+
+async def test_the_history_index_follows_changes_and_removals(registry):
+    first = await added(registry, "a")
+    second = await added(registry, "b")
+    assert registry.list_by_history_key(second.history_key) == [second]
+    moved = await registry.update(
+        second.id, lambda stored: replace(stored, lineage=first.history_key)
+    )
+    assert registry.list_by_history_key(second.history_key) == []
+    assert registry.list_by_history_key(first.history_key) == [first, moved]
+    await registry.remove(first.id)
+    assert registry.list_by_history_key(first.history_key) == [moved]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.features import Features, hide_feature_ports
-from sampan.engine.containers.kinds import TASK
+from sampan.engine.containers.kinds import PROJECT_LABEL, TASK
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import HEALTH_NONE, ROLE_STOP_FIRST, Container
 from sampan.engine.containers.views.parts import format_status
@@ -99,7 +99,7 @@ class Lister(ContainerOperation, kw_only=True):
         shows_stopped = include_stopped or limit > 0 or "status" in filters or "exited" in filters
         containers: list[Container] = []
         for stored in reversed(
-            _apply_update_states(self.registry.list(), self.registry.list_hidden())
+            _apply_update_states(self._list_candidates(filters), self.registry.list_hidden())
         ):
             if limit > 0 and len(containers) == limit:
                 break
@@ -129,6 +129,15 @@ class Lister(ContainerOperation, kw_only=True):
             )
             for container, image in zip(containers, images, strict=True)
         ]
+
+    def _list_candidates(self, filters: Filters) -> Sequence[Container]:
+        """Return the visible containers; only those of one project if the filters name it."""
+        for selector in filters.get("label"):
+            label, _, project = selector.partition("=")
+            if label == PROJECT_LABEL and project:
+                members = self.registry.list_by_history_key(project)
+                return [member for member in members if member.replacement is None]
+        return self.registry.list()
 
     def _resolve_image_names(self, containers: Sequence[Container]) -> Sequence[str]:
         """Return the images' names, or ids if the name now refers to another image. Blocks.

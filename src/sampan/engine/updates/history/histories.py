@@ -76,10 +76,9 @@ class ProjectHistories(HistoryReader, kw_only=True):
         Only automatic updates created such histories, so a container without that label is
         unrelated.
         """
-        containers = self.registry.list_all()
-        if not key.startswith("/") or any(other.history_key == key for other in containers):
+        if not key.startswith("/") or self.registry.list_by_history_key(key):
             return
-        for container in containers:
+        for container in self.registry.list_all():
             can_adopt = container.request and not (container.project or container.lineage)
             if can_adopt and f"/{container.display_name}" == key:
                 with suppress(NotFound):
@@ -99,7 +98,7 @@ class ProjectHistories(HistoryReader, kw_only=True):
         Failures that left a project's data changed are retained for a while, since `down` doesn't
         resolve them.
         """
-        used = {container.history_key for container in self.registry.list_all()} if keys else ()
+        used = set(filter(self.registry.list_by_history_key, keys))
         since_s = (gotime.now_ns() - RETENTION_NS) // NANOS
         for key in keys:
             states = {change.State for change in self._changes.get(key, ())}

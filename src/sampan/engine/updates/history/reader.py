@@ -84,8 +84,8 @@ class HistoryReader(ContainerOperation, kw_only=True):
             return "" if project.startswith("/") else version.Name  # standalone: may be renamed
 
         newer_versions = {}
-        for container in self.registry.list():
-            if container.history_key == project:
+        for container in self.registry.list_by_history_key(project):
+            if container.replacement is None:
                 version = await self.describe(container)
                 newer_versions[make_version_key(version)] = version
         changes: list[ProjectChange] = []
