@@ -89,6 +89,7 @@ class LifecycleOperations(Struct, frozen=True):
     remover: Remover
     logs: ContainerLogs
     stats: Stats
+    get_replacer: Callable[[], "Replacer"]
 
 
 class ContainerWiring:
@@ -279,6 +280,7 @@ class ContainerWiring:
             remover=Remover(**shared, stopper=stopper, deleter=deleter),
             logs=logs,
             stats=Stats(**shared, layout=subsystems.layout),
+            get_replacer=lambda: self.replacer,
         )
         self.restorer = Restorer(
             **shared,

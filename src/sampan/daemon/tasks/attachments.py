@@ -15,7 +15,7 @@ from sampan.network.overlay.attacher import AddressPending, OverlayAddress
 from sampan.network.service import NodeNetworking
 from sampan.swarm.agent.executor import ObservedTask, TaskUsage
 from sampan.swarm.attachments import AttachmentRequest
-from sampan.swarm.model import ContainerStatus, Task
+from sampan.swarm.model import BaselineRequest, ContainerStatus, Task, TaskBaseline
 from sampan.swarm.peer.client import NoManager
 
 ATTACH_TIMEOUT_S = 20.0  # for the attachment task to arrive on this node
@@ -149,6 +149,13 @@ class AttachmentController:
 
     async def update_files(self) -> None:
         """Do nothing: an attachment has no secrets or configs."""
+
+    async def measure_baseline(self, request: BaselineRequest) -> TaskBaseline:
+        """Return an empty baseline, because an attachment task serves nothing."""
+        return TaskBaseline(request_id=request.id)
+
+    async def drain(self, task: Task) -> None:
+        """Do nothing: the attached container keeps its connections."""
 
     async def shutdown(self) -> None:
         """Forget the attachment task; its container is left alone."""

@@ -3,8 +3,9 @@
     prepare   image -> moving volumes -> network check -> payload files -> create the container
               (skipped if the container exists)
     start     the volumes' last changes -> started, unless it runs or ran already -> healthy, if it
-              has a health check
+              has a health check -> ready, if it has a domain or is atomic (readiness.py)
     wait      until the container exits; an unhealthy container is stopped
+    drain     until its connections have finished (draining.py)
     shutdown  stop signal, grace period, kill       remove   container, its volumes, its files
 
 A container belongs to the task whose name and id it carries. Every step inspects the current state
@@ -19,9 +20,11 @@ from contextlib import suppress
 from msgspec import Struct, field
 
 from sampan.daemon.containers import LifecycleOperations
+from sampan.daemon.tasks.draining import drain_task
 from sampan.daemon.tasks.file_renewal import list_stale, replace_files
 from sampan.daemon.tasks.images import SharedImages, finish_pull, parse_tagged
 from sampan.daemon.tasks.payloads import Payload, PayloadFiles, render_payloads
+from sampan.daemon.tasks.readiness import TaskReadiness, find_domain_port
 from sampan.daemon.tasks.volumes import MovingVolumes
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
@@ -29,7 +32,15 @@ from sampan.engine.containers.run.connect import NetworkConnector
 from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.events import EngineEvent, EventLog
-from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError, Unavailable
+from sampan.errors import (
+    Conflict,
+    Internal,
+    InvalidArgument,
+    NotFound,
+    NotModified,
+    SampanError,
+    Unavailable,
+)
 from sampan.lib.concurrency.workers import Workers, await_completion
 from sampan.lib.log import fields
 from sampan.lib.structs import BaseComponent
@@ -49,7 +60,8 @@ from sampan.swarm.agent.executor import (
     TaskUsage,
 )
 from sampan.swarm.agent.templates import TemplateExpander
-from sampan.swarm.model import ContainerStatus, Node, Task
+from sampan.swarm.model import BaselineRequest, ContainerStatus, Node, Task, TaskBaseline
+from sampan.swarm.task_settings import has_readiness
 from sampan.wire.services import PortConfig
 
 log = logging.getLogger(__name__)
@@ -224,11 +236,11 @@ class ContainerController(BaseComponent):
     # --- start, wait ------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Start the task's container, and wait until it is healthy if it has a check.
+        """Start the task's container, and wait until it is healthy and ready.
 
         First claims its moving volumes. A container is never started twice. Raises
-        DependencyNotReady for a missing dependency, Internal if the start fails, and TaskExited if
-        the container fails.
+        DependencyNotReady for a missing dependency, Internal if the start fails, TaskExited if the
+        container fails, and Conflict if it is not ready in time.
         """
         container = self._get_container()
         if not container.state.started_ns:
@@ -244,7 +256,35 @@ class ContainerController(BaseComponent):
                 raise Internal(f"starting container failed: {error.message}") from error
             if self._render_payloads() != initial_payloads:
                 await self.update_files()
+        if has_readiness(self.task):
+            await self._await_ready()
         await self._wait_for_state(until_healthy=True)
+
+    async def _await_ready(self) -> None:
+        """Wait until the container is ready. Otherwise stop it, and raise with its last log lines.
+
+        Outside an update, an exit with status 0 is no failure.
+        """
+        watch = self._make_watch()
+        try:
+            await watch.await_ready(self._get_container())
+        except Conflict as error:
+            container = self._get_container()
+            state = container.state
+            if not (state.running or state.exit_code or self.task.baseline):
+                return
+            evidence = await watch.excerpts.describe(container)
+            if not state.running and state.exit_code:
+                raise TaskExited(state.exit_code, f"it exited while starting{evidence}") from error
+            await self.shutdown()
+            raise Conflict(f"task {error.message}{evidence}") from error
+
+    async def measure_baseline(self, request: BaselineRequest) -> TaskBaseline:
+        """Return the ports and the sites that the container serves."""
+        return await self._make_watch().measure_baseline(self._get_container(), request)
+
+    def _make_watch(self) -> TaskReadiness:
+        return TaskReadiness.for_task(self.engine.lifecycle.get_replacer().watch, self.task)
 
     async def wait(self) -> None:
         """Wait for the container to exit; stop it if unhealthy. Raises TaskExited on failure."""
@@ -320,6 +360,13 @@ class ContainerController(BaseComponent):
 
     # --- end --------------------------------------------------------------------------------------
 
+    async def drain(self, task: Task) -> None:
+        """Let the container finish its connections, if it is running."""
+        container = self._find_container()
+        if container is not None and container.state.status == "running":
+            updates = self.engine.lifecycle.get_replacer()
+            await drain_task(task, container, updates, self.engine.network)
+
     async def shutdown(self) -> None:
         """Stop the container with the task's grace period, if it is running."""
         container = self._find_container()
@@ -346,7 +393,8 @@ class ContainerController(BaseComponent):
         status = ContainerStatus(
             container_id=container.id, pid=max(0, state.pid), exit_code=state.exit_code
         )
-        return ObservedTask(status, tuple(self._list_host_ports(container)))
+        ports = tuple(self._list_host_ports(container))
+        return ObservedTask(status, ports, find_domain_port(self.task, container))
 
     def _list_host_ports(self, container: Container) -> list[PortConfig]:
         """Return the task's host-mode ports with their numbers; omit unallocated ports."""

@@ -1,10 +1,14 @@
 """Describe the reverse proxies in front of a container, for connection draining. Pure."""
 
+from collections.abc import Sequence
+from ipaddress import IPv4Network, IPv6Network
+
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.domains.routes import list_routes
 from sampan.linux.net.tcpdiag import TcpConnection
+from sampan.wire.extensions.domain_routes import DomainRoute
 
 _PROXY_LABEL_KEYWORDS = ("traefik", "caddy", "nginx", "swag", "proxy")
 _NGINX_PROXY_VARIABLE = "VIRTUAL_HOST"
@@ -25,10 +29,19 @@ def may_have_label_proxy(container: Container) -> bool:
 
 
 class DomainConnections:
-    """Recognizes the connections from Sampan's Caddy to a container."""
+    """Recognizes the connections from Sampan's Caddy to a container.
 
-    def __init__(self, container: Container) -> None:
-        routes = list_routes(container)
+    A swarm task has its service's `routes`, and Caddy reaches it from the `ingress_subnets`.
+    """
+
+    def __init__(
+        self,
+        container: Container,
+        routes: Sequence[DomainRoute] = (),
+        ingress_subnets: Sequence[IPv4Network | IPv6Network] = (),
+    ) -> None:
+        routes = routes or list_routes(container)
+        self._ingress_subnets = ingress_subnets
         self._http_ports = {route.port for route in routes if route.protocol == "http"}
         self._pooled_ports = {route.port for route in routes if route.keepalive}
         endpoints = [membership.endpoint for membership in container.networks.values()]
@@ -51,5 +64,7 @@ class DomainConnections:
         return connection
 
     def _is_from_host(self, connection: TcpConnection) -> bool:
-        """Return whether the peer is a loopback address or a gateway of the container."""
+        """Return whether the peer is on loopback, a gateway, or a node of the routing mesh."""
+        if any(connection.remote in subnet for subnet in self._ingress_subnets):
+            return True
         return connection.remote.is_loopback or str(connection.remote) in self._gateways

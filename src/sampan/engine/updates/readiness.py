@@ -18,7 +18,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.update_policy import choose_timeout_s, read_policy
+from sampan.engine.containers.update_policy import ReplacePolicy, choose_timeout_s, read_policy
 from sampan.engine.domains.replicas import has_listener
 from sampan.engine.readiness.check import (
     Readiness,
@@ -198,7 +198,7 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         progress extends a new container's default timeout. `report` gets a line every 10 s. Raises
         Conflict on an exit, the timeout, or `max_restarts` restarts.
         """
-        policy = read_policy((successor or container).control_labels)
+        policy = self._read_policy(successor or container)
         is_new = successor is None or successor.id == container.id
         limit_s = max(choose_timeout_s(policy, container), baseline.rollback_timeout_s or 0)
         next_report_s = REPORT_INTERVAL_S
@@ -259,11 +259,20 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         if successor:
             requirements = self._get_requirements(container, successor)
         else:
-            requirements = derive_baseline_requirements(owner, baseline, self.features)
+            requirements = self._derive_requirements(owner, baseline)
         if not with_probes:
             requirements = replace(requirements, probes=())
         target = make_probe_target(container, owner)
         return await check_readiness(target, requirements, self.workers)
+
+    def _read_policy(self, container: Container) -> ReplacePolicy:
+        return read_policy(container.control_labels)
+
+    def _derive_requirements(
+        self, owner: Container, baseline: ServingBaseline
+    ) -> ReadinessRequirements:
+        """Return the requirements for a container that has no counterpart on this engine."""
+        return derive_baseline_requirements(owner, baseline, self.features)
 
     def _get_requirements(
         self, container: Container, successor: Container
@@ -289,6 +298,10 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
         has_contact = traffic.has_contact_within(PROGRESS_WINDOW_S)
         if await self.data.has_changed(container, PROGRESS_WINDOW_S, has_contact=has_contact):
             return True
+        return await self._is_logging_progress(container, since_ns)
+
+    async def _is_logging_progress(self, container: Container, since_ns: int) -> bool:
+        """Return whether the container has logged since then, while its predecessor serves."""
         if container.replacement is None or not container.replacement_state.is_start_first:
             return False
         old = self.registry.find(container.replacement_state.other)

@@ -86,7 +86,7 @@ class Retirement(ContainerOperation, kw_only=True):
             await self.bundles.refresh_linking_hosts(successor)
         if old.state.pid:
             with suppress(NotFound, NotModified, Conflict, OSError):  # it has exited
-                await self._drain(old, options)
+                await self._drain_retired(old, options)
         await self.stop(self.registry.find(old.id) or old, options)
         with suppress(NotFound, RemovalInProgress):
             await self.remover.remove(old.id, force=True)
@@ -112,18 +112,37 @@ class Retirement(ContainerOperation, kw_only=True):
         if was_graceful and state.exit_code == 128 + signal.SIGKILL and not state.oom_killed:
             await options.listener("killed", old, "")
 
-    async def _drain(self, old: Container, options: StopOptions) -> None:
-        """Signal and stop a retired container when its connections allow it (drain.py).
-
-        Only waits if they can't be watched, are all closed, or outlast the drain time.
-        """
+    async def _drain_retired(self, old: Container, options: StopOptions) -> None:
+        """Drain a retired container for the rest of its drain time."""
         successor = self.registry.get(old.replacement_state.other)
         remaining_s = (old.replacement_state.until_ns - gotime.now_ns()) / NANOS
         deadline = time.monotonic() + min(
             remaining_s, read_policy(successor.control_labels).drain_s
         )
+        has_label_proxy = bool(self.events.subscriber_count) and may_have_label_proxy(old)
+        domains = DomainConnections(old)
+        await self.drain(old, domains, deadline, options, has_label_proxy=has_label_proxy)
+
+    async def drain(
+        self,
+        old: Container,
+        domains: DomainConnections,
+        deadline: float,
+        options: StopOptions,
+        *,
+        has_label_proxy: bool = False,
+    ) -> None:
+        """Signal and stop a container when its connections allow it (drain.py).
+
+        Only waits if they can't be watched, are all closed, or outlast the monotonic `deadline`.
+        """
         try:
-            watch = await self._watch_connections(old)
+            ports = await self.workers.run(list_listening_ports, old.state.pid)
+            watch = await self.workers.run(
+                lambda: ConnectionWatch(
+                    Path(old.sandbox), ports, domains, has_event_subscribers=has_label_proxy
+                )
+            )
         except OSError as error:  # it has just exited, or the kernel has no packet sockets
             log.info(fields("update.connections_not_watched", id=old.id, why=error))
             await self.live.starts.wait_until(
@@ -144,17 +163,6 @@ class Retirement(ContainerOperation, kw_only=True):
                 )
                 # A second stop signal means "at once" to many servers.
                 await self._stop_and_report(old, options, "CONT")
-
-    async def _watch_connections(self, old: Container) -> ConnectionWatch:
-        """Begin to watch a retired container's connections. Raises OSError."""
-        ports = await self.workers.run(list_listening_ports, old.state.pid)
-        has_event_subscribers = bool(self.events.subscriber_count) and may_have_label_proxy(old)
-        domains = DomainConnections(old)
-        return await self.workers.run(
-            lambda: ConnectionWatch(
-                Path(old.sandbox), ports, domains, has_event_subscribers=has_event_subscribers
-            )
-        )
 
     async def _await_drained(
         self,

@@ -139,11 +139,23 @@ class RunningRequests(ContainerOperation, kw_only=True):
         if old.state.status != "running" or not drain_s:
             return
         await self.live.notify_stopping(old.id)
-        deadline = time.monotonic() + min(drain_s, MAX_WAIT_S)
         domains = DomainConnections(find_network_owner(old, self.registry.find) or old)
+        await self.await_finished(old, domains, drain_s, closes_gate=True)
+
+    async def await_finished(
+        self,
+        old: Container,
+        domains: DomainConnections,
+        drain_s: float,
+        *,
+        closes_gate: bool = False,
+    ) -> None:
+        """Wait up to `drain_s`, at most 15 s, until the container has no request in progress."""
+        deadline = time.monotonic() + min(drain_s, MAX_WAIT_S)
         try:
             with await self.workers.run(_watch_requests, old, domains) as watch:
-                if running := await self.workers.run(watch.count):
+                running = await self.workers.run(watch.count)
+                if running and closes_gate:
                     await self.gate.close(old)
                 while running and time.monotonic() < deadline:
                     await asyncio.sleep(_POLL_INTERVAL_S)

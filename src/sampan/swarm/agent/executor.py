@@ -16,7 +16,14 @@ from msgspec import Struct
 from sampan.errors import SampanError, Unavailable
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
-from sampan.swarm.model import ContainerStatus, Node, NodeDescription, Task
+from sampan.swarm.model import (
+    BaselineRequest,
+    ContainerStatus,
+    Node,
+    NodeDescription,
+    Task,
+    TaskBaseline,
+)
 from sampan.swarm.networkstate import NodeNetworks
 from sampan.wire.services import PortConfig
 
@@ -41,6 +48,7 @@ class ObservedTask(Struct, frozen=True):
 
     container: ContainerStatus | None = None
     ports: tuple[PortConfig, ...] = ()
+    domain_port: int = 0
 
 
 class TaskUsage(Struct, frozen=True):
@@ -55,9 +63,9 @@ class TaskController(Protocol):
         """Fetch the image, check the networks, write the files and create the container."""
 
     async def start(self) -> None:
-        """Start the container unless it was started, and wait until any health check passes.
+        """Start the container unless it was started, and wait until it is healthy and ready.
 
-        Raises TaskExited if the container fails before that.
+        Raises TaskExited if the container fails before that, and Conflict after a timeout.
         """
 
     async def wait(self) -> None:
@@ -74,6 +82,12 @@ class TaskController(Protocol):
 
         May run concurrently with other methods. Raises SampanError.
         """
+
+    async def measure_baseline(self, request: BaselineRequest) -> TaskBaseline:
+        """Return what the running container serves. May run concurrently. Raises SampanError."""
+
+    async def drain(self, task: Task) -> None:
+        """Let the container finish its connections. `task` is the version that ends the task."""
 
     async def shutdown(self) -> None:
         """Stop the container with its grace period, if it runs."""

@@ -119,6 +119,7 @@ def _add_observed(status: TaskStatus, observed: ObservedTask) -> TaskStatus:
         status,
         container=observed.container or status.container,
         ports=observed.ports or status.ports,
+        domain_port=observed.domain_port or status.domain_port,
     )
 
 

@@ -8,6 +8,8 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
+from msgspec.structs import replace
+
 from sampan.errors import Internal, SampanError
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.log import fields
@@ -16,8 +18,9 @@ from sampan.swarm.agent import steps
 from sampan.swarm.agent.executor import ObservedTask, TaskController
 from sampan.swarm.agent.steps import TaskStep
 from sampan.swarm.concurrency import run_until_first
-from sampan.swarm.model import Task, TaskStatus
+from sampan.swarm.model import BaselineRequest, Task, TaskStatus
 from sampan.swarm.states import TaskState, is_terminal_state
+from sampan.swarm.task_settings import has_readiness
 
 log = logging.getLogger(__name__)
 
@@ -93,6 +96,16 @@ class TaskManager:
         except Exception:
             log.exception(fields("task.renewal_broke", task=self.task.id))
 
+    async def measure_baseline(self, request: BaselineRequest) -> None:
+        """Probe the running task for the leader, and add the result to the status."""
+        try:
+            baseline = await self.controller.measure_baseline(request)
+        except (SampanError, OSError) as error:
+            log.warning(fields("task.not_probed", task=self.task.id, why=error))
+            return
+        if self.status.state == TaskState.RUNNING and self.task.baseline_request == request:
+            self.status = replace(self.status, baseline=baseline)
+
     async def _run_step(self, step: TaskStep) -> bool:
         """Do one step and report its status; return False if it must be retried after a delay.
 
@@ -116,7 +129,7 @@ class TaskManager:
     async def _call_controller(self, step: TaskStep) -> bool:
         """Call the controller for a step; return False if a stop request interrupted it.
 
-        Stopping a running task first awaits `before_stop`.
+        Stopping a running task first awaits `before_stop`, and then drains the task.
         """
         match step:
             case TaskStep.ACCEPT:
@@ -124,6 +137,8 @@ class TaskManager:
             case TaskStep.STOP:
                 if self.status.state == TaskState.RUNNING:
                     await self._before_stop(self.task)
+                    if has_readiness(self.task):
+                        await self.controller.drain(self.task)
                 await self.controller.shutdown()
                 return True
             case TaskStep.PREPARE:

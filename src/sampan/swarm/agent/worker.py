@@ -10,7 +10,7 @@ they succeed.
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Coroutine, Mapping
 
 from msgspec.structs import replace
 
@@ -26,7 +26,7 @@ from sampan.swarm.agent.task_manager import MAX_BACKOFF_NS, MIN_BACKOFF_NS, Task
 from sampan.swarm.agent.task_records import TaskRecord, TaskRecords
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.messages import Assigned
-from sampan.swarm.model import Task, TaskStatus
+from sampan.swarm.model import BaselineRequest, Task, TaskStatus
 from sampan.swarm.states import TaskState, can_transition, is_terminal_state
 
 log = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ class Worker:
         self._managers: dict[str, TaskManager] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
         self._removals: dict[str, asyncio.Task[None]] = {}
-        self._background: set[asyncio.Task[None]] = set()  # file updates and metering
+        self._background: set[asyncio.Task[None]] = set()  # file updates, probes and metering
         self._reassigned: dict[str, Task] = {}  # assigned again while they are being removed
 
     @property
@@ -89,11 +89,16 @@ class Worker:
         """Give running tasks the new content of their secrets and configs, in the background."""
         for manager in self._managers.values():
             if changed & list_file_ids(manager.task.spec):
-                job = asyncio.create_task(
-                    manager.update_files(), name=f"files of {manager.task.name}"
-                )
-                self._background.add(job)
-                job.add_done_callback(self._background.discard)
+                self._spawn(manager.update_files(), f"files of {manager.task.name}")
+
+    def _spawn(self, work: Coroutine[None, None, None], name: str) -> None:
+        job = asyncio.create_task(work, name=name)
+        self._background.add(job)
+        job.add_done_callback(self._background.discard)
+
+    async def _report_baseline(self, manager: TaskManager, request: BaselineRequest) -> None:
+        await manager.measure_baseline(request)
+        self.reports.add(manager.task.id, manager.status)
 
     # --- one task ---------------------------------------------------------------------------------
 
@@ -113,6 +118,9 @@ class Worker:
                 self._start_manager(task, task.status)
             return
         changed = manager.task.desired_state != task.desired_state
+        if task.baseline_request and task.baseline_request != manager.task.baseline_request:
+            probe = self._report_baseline(manager, task.baseline_request)
+            self._spawn(probe, f"baseline of {task.name}")
         manager.update(task)
         if changed:
             await self._save(task, manager.status)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from sampan.swarm.agent.load_meter import SAMPLE_INTERVAL_NS
 from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import get_replicas
-from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES
+from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES, PAUSED_STATES
 from sampan.swarm.orchestrator.scaling import (
     CPU_UNIT,
     REQUESTS_UNIT,
@@ -21,7 +21,6 @@ from sampan.swarm.orchestrator.scaling import (
     describe_load,
 )
 from sampan.swarm.orchestrator.tasks import is_desired, is_serving
-from sampan.swarm.orchestrator.update import PAUSED_STATES
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.service_labels import find_scaling, with_replicas
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update

@@ -102,6 +102,8 @@ class GlobalServices(SlotOrchestrator[Key]):
         retained.extend(list_occupants(service, alive, now_ns))
         if retained or node.status.state != NodeState.READY:
             return []
+        if self._postpone_for_baseline((service.id, node_id), service):
+            return []
         return [self._plan_new_task(service, tasks, node_id=node_id)]
 
 

@@ -124,7 +124,7 @@ class HistoryReaper(Reconciler[SlotKey]):
         if service is None or limit < 0:
             return []
         attempts = get_restart_policy(service.spec.TaskTemplate).max_attempts
-        if attempts:
+        if attempts or is_job(service):  # a job whose failed task is deleted would run again
             limit = max(limit, attempts + 1)
         # Only the current job iteration: jobs.py limits the history of earlier runs.
         iteration = get_iteration(service) if is_job(service) else None

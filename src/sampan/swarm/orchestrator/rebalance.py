@@ -12,9 +12,8 @@ from sampan.lib.concurrency.clock import is_recent
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.balance import choose_moves
 from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
-from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES
+from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES, PAUSED_STATES
 from sampan.swarm.orchestrator.tasks import affects_placement, is_available, is_desired
-from sampan.swarm.orchestrator.update import PAUSED_STATES
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.service_labels import get_rebalance_ns
 from sampan.swarm.states import TaskState

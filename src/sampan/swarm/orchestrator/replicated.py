@@ -91,6 +91,8 @@ class ReplicatedServices(SlotOrchestrator[str]):
             old_tasks = tasks_by_slot[slot[0].slot]
             yield from (plan_desired_state(task, TaskState.REMOVE) for task in old_tasks)
         used = {slot[0].slot: slot for slot in retained}
-        for number in list_free_slots(used, replicas - len(retained)):
-            yield self._plan_new_task(service, tasks_by_slot.get(number, ()), number)
+        missing = replicas - len(retained)
+        if missing and not self._postpone_for_baseline(key, service):
+            for number in list_free_slots(used, missing):
+                yield self._plan_new_task(service, tasks_by_slot.get(number, ()), number)
         self._updates.request_update(service, retained)

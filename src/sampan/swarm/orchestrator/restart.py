@@ -14,8 +14,11 @@ one spec version except the oldest are restarts. The reaper retains enough tasks
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from msgspec.structs import replace
+
 from sampan.lib.concurrency.clock import Clock, is_recent
 from sampan.swarm.model import Node, Service, Task
+from sampan.swarm.orchestrator.baseline import POLL_INTERVAL_NS, is_baseline_pending
 from sampan.swarm.orchestrator.policies import Condition, Mode, get_mode, get_restart_policy, is_job
 from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
@@ -24,9 +27,10 @@ from sampan.swarm.orchestrator.tasks import (
     has_task_terminated,
     is_desired,
     is_on_node,
+    is_serving,
     is_unusable,
     make_successor,
-    plan_desired_state,
+    plan_drain,
     sort_by_age,
 )
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
@@ -141,11 +145,14 @@ class Restarter(Reconciler[str]):
             is not None
         ):
             return []  # the starter shuts it down
-        shutdown = plan_desired_state(task, TaskState.SHUTDOWN)
+        shutdown = plan_drain(task, self.tables)
         now_ns = self.clock.now_ns()
         if _is_superseded(task, slot) or not may_restart(task, slot, now_ns, job=is_job(service)):
             return [shutdown]
-        successor = make_successor(service, now_ns, task, slot)
+        if is_baseline_pending(service, self.tables, now_ns):
+            self.enqueue_after(key, POLL_INTERVAL_NS)
+            return []
+        successor = _inherit_baseline(make_successor(service, now_ns, task, slot), task, slot)
         # Leaving a drained node is not a failure, so there is no delay (as in swarmkit).
         drained = node is not None and node.spec.Availability == DRAIN
         delay_ns = 0 if drained else get_restart_policy(task.spec).delay_ns
@@ -164,6 +171,19 @@ class Restarter(Reconciler[str]):
         if has_task_terminated(task):
             return True
         return bool(task.node_id) and is_unusable(self.tables.find(Node, task.node_id))
+
+
+def _inherit_baseline(successor: Task, failed: Task, slot: Iterable[Task]) -> Task:
+    """Return the successor with the failed task's baseline, if an older version still serves.
+
+    That happens after an update that has tolerated the failure.
+    """
+    is_retry = successor.spec_version == failed.spec_version and any(
+        is_serving(task) and task.spec_version != failed.spec_version for task in slot
+    )
+    if is_retry and successor.baseline is None:
+        return replace(successor, baseline=failed.baseline)
+    return successor
 
 
 def _is_transferring_volumes(task: Task, node: Node | None) -> bool:

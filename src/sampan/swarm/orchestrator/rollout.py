@@ -15,17 +15,21 @@ from sampan.lib import log
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.units import NANOS
-from sampan.swarm.model import Service, Task, UpdateStatus
+from sampan.swarm.model import Service, Task, TaskBaseline, UpdateStatus
+from sampan.swarm.orchestrator import baseline as baselines
 from sampan.swarm.orchestrator.policies import FailureAction, Order, Rollout, get_rollout
 from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
     Slot,
     find_pending_successor,
+    get_baseline,
     has_task_terminated,
     is_desired,
     is_dirty,
+    is_serving,
     is_slot_dirty,
     make_successor,
+    plan_drain,
     plan_shutdown,
     sort_by_age,
 )
@@ -34,11 +38,13 @@ from sampan.swarm.service_labels import keep_scaled_replicas
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Change, Create, ObjectMissing, OutOfDate, Store, Update
 from sampan.swarm.store.tables import get_slot_key
+from sampan.swarm.task_settings import has_readiness
 from sampan.swarm.volume_moves import has_moving_volumes
 
 logger = logging.getLogger(__name__)
 
 IN_PROGRESS_STATES = frozenset({"updating", "rollback_started"})
+PAUSED_STATES = frozenset({"paused", "rollback_paused"})
 ROLLBACK_STATES = frozenset({"rollback_started", "rollback_paused"})
 
 StatusTransition = Callable[[Service, int], Service | None]
@@ -48,7 +54,7 @@ StatusTransition = Callable[[Service, int], Service | None]
 def _with_status(service: Service, now_ns: int, state: str, message: str) -> Service:
     """Return a copy of the service with this update status, preserving its start time.
 
-    Sets the completion time for a completed update or rollback.
+    Sets the completion time for a completed update or rollback. Only a pause keeps the baseline.
     """
     old = service.update_status
     is_completed = state in {"completed", "rollback_completed"}
@@ -57,6 +63,7 @@ def _with_status(service: Service, now_ns: int, state: str, message: str) -> Ser
         started_ns=old.started_ns if old and old.started_ns else now_ns,
         completed_ns=now_ns if is_completed else 0,
         message=message,
+        baseline=get_baseline(service) if state in PAUSED_STATES else None,
     )
     return replace(service, update_status=status)
 
@@ -137,6 +144,10 @@ class RollingUpdate:
         self._failed: set[str] = set()
         self._start_events: dict[str, asyncio.Event] = {}
         self._group: TaskGroup | None = None
+        self._has_readiness = has_readiness(service)
+        self._baseline = get_baseline(service)
+        if self._has_readiness:  # finish the slots that are in trouble before touching the others
+            slots = sorted(slots, key=lambda slot: all(map(is_serving, slot)))
         for slot in slots:
             if is_slot_dirty(service, slot, self._store.tables) or self._adopt(slot):
                 self.dirty_slots.append(slot)
@@ -172,6 +183,8 @@ class RollingUpdate:
         The final monitor period is skipped if the failure action is `continue`.
         """
         async with TaskGroup() as self._group:
+            if self._has_readiness and self._baseline is None and not self._has_only_moves:
+                await self._record_baseline()
             slots = iter(self.dirty_slots)
             async with TaskGroup() as workers:
                 for _ in range(self._policy.parallelism or len(self.dirty_slots)):
@@ -194,6 +207,29 @@ class RollingUpdate:
             return [] if changed is None else [Update(changed)]
 
         await self._apply_with_retry(plan)
+
+    async def _record_baseline(self) -> None:
+        """Store what the previous version serves. A rollback may answer worse, but not 5xx."""
+        answer = await self._probe_previous_version()
+        baseline = self._baseline = replace(
+            answer,
+            successful_sites=() if self._is_rollback else answer.successful_sites,
+            is_start_first=self._policy.order == Order.START_FIRST,
+        )
+        await self.record_status(lambda service, _: baselines.with_baseline(service, baseline))
+
+    async def _probe_previous_version(self) -> TaskBaseline:
+        """Return the first answer of a node. Without one, the sites are unknown."""
+        request = baselines.make_request(self.service, self._clock.now_ns())
+        await self._apply_with_retry(
+            lambda: baselines.plan_requests(self.service, self._store.tables, request)
+        )
+        deadline_ns = self._clock.monotonic_ns() + baselines.ANSWER_TIMEOUT_NS
+        while self._clock.monotonic_ns() < deadline_ns:
+            if answer := baselines.find_answer(self.service, self._store.tables, request):
+                return answer
+            await self._clock.sleep(baselines.POLL_INTERVAL_NS)
+        return TaskBaseline(sites=None)
 
     def _is_move_only(self, slot: Slot) -> bool:
         """Return whether the slot's task has the current spec and only needs to move."""
@@ -273,9 +309,15 @@ class RollingUpdate:
         if first.id in self._start_events:
             await self._start_events[first.id].wait()
             return
+        if self._has_readiness and (starting := self._find_starting(first)):
+            await self._track(starting).wait()
+            if self._running_since_ns[starting.id]:
+                await self._apply_with_retry(partial(self._plan_old_task_shutdown, starting.id))
+            return
         successor = make_successor(
             self.service, self._clock.now_ns(), first, self._list_slot(first)
         )
+        successor = replace(successor, baseline=self._baseline)
         is_move = any(task.is_relocating for task in slot)
         transfers_volumes = has_moving_volumes(successor.spec)  # old task runs until ready
         starts_first = transfers_volumes or is_move or self._policy.order == Order.START_FIRST
@@ -293,6 +335,23 @@ class RollingUpdate:
         if starts_first and self._running_since_ns[successor.id]:
             await self._apply_with_retry(partial(self._plan_old_task_shutdown, successor.id))
 
+    def _find_starting(self, member: Task) -> Task | None:
+        """Return the up-to-date task of the member's slot that is not ready yet, unless one serves.
+
+        A previous leader or the restarter has created it, and the old task must serve until then.
+        """
+        tasks = [task for task in self._list_slot(member) if is_desired(task)]
+        up_to_date = self._list_up_to_date(sort_by_age(tasks))
+        return up_to_date[-1] if up_to_date and not any(map(is_serving, up_to_date)) else None
+
+    def _list_up_to_date(self, tasks: Slot) -> Slot:
+        """Return the tasks that may stay. With readiness, a serving task displaces the others."""
+        up_to_date = [task for task in tasks if not self._is_dirty(task)]
+        if not self._has_readiness:
+            return up_to_date
+        alive = [task for task in up_to_date if not has_task_terminated(task)]
+        return list(filter(is_serving, alive)) or alive
+
     def _plan_slot(self, slot: Slot, successor: Task, starts_first: bool) -> list[Change]:
         """Plan the successor's creation and the old tasks' shutdown.
 
@@ -305,7 +364,7 @@ class RollingUpdate:
         if pending is not None and not self._is_dirty(pending):
             return []
         current = current or self._list_unrestarted(slot)
-        up_to_date = [task for task in current if not self._is_dirty(task)]
+        up_to_date = self._list_up_to_date(current)
         if up_to_date:
             retained = max(up_to_date, key=lambda task: (task.desired_state, task.first_version))
             return plan_shutdown(task for task in current if task.id != retained.id)
@@ -313,10 +372,9 @@ class RollingUpdate:
             return []  # the slot was removed in the meantime
         # Keep exactly one task serving; an interrupted update may have left several.
         retained_ids = {_choose_serving(current).id} if starts_first else set()
-        return [
-            *plan_shutdown(task for task in current if task.id not in retained_ids),
-            Create(successor),
-        ]
+        stopping = [task for task in current if task.id not in retained_ids]
+        drains = [change for task in stopping for change in plan_drain(task, self._store.tables)]
+        return [*drains, Create(successor)]
 
     def _plan_old_task_shutdown(self, successor_id: str) -> list[Change]:
         """Plan the shutdown of the tasks in the successor's slot that are older than it."""

@@ -1,8 +1,8 @@
 """Starts tasks held in desired state ready, once their delay has passed and their slot is free.
 
-A slot is free when it has no stopping task on a live node, or after one minute. A task's creator
-can set the delay with `set_delay`. Otherwise, as after a leader change, the restart policy's delay
-applies from the task's creation.
+A slot is free when it has no stopping task on a live node, or after one minute plus the time that
+its tasks may drain. A task's creator can set the delay with `set_delay`. Otherwise, as after a
+leader change, the restart policy's delay applies from the task's creation.
 
 A task with moving volumes becomes ready while its predecessor still runs. The starter then shuts
 the predecessor down and waits for it without a timeout.
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.units import NANOS
+from sampan.swarm.agent.container_spec import get_stop_grace_s
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (
@@ -27,6 +28,7 @@ from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import get_slot_key
+from sampan.swarm.task_settings import DRAIN_LABEL, has_readiness, read_durations_ns
 from sampan.swarm.volume_moves import has_moving_volumes
 
 PREDECESSOR_TIMEOUT_NS = 60 * NANOS
@@ -107,9 +109,9 @@ class TaskStarter(Reconciler[str]):
             return []
         if has_moving_volumes(task.spec) and (older := self._list_volume_holders(task)):
             return [self._plan_predecessor_shutdown(task, older)]
-        remaining_ns = PREDECESSOR_TIMEOUT_NS - self._measure_age_ns(task)
         slot = self.tables.list_slot_tasks(get_slot_key(task))
-        if remaining_ns > 0 and any(map(self._is_blocking, slot)):
+        timeout_ns = max(map(_compute_stop_timeout_ns, filter(self._is_blocking, slot)), default=0)
+        if (remaining_ns := timeout_ns - self._measure_age_ns(task)) > 0:
             self.enqueue_after(key, remaining_ns)
             return []
         service = self.tables.find(Service, task.service_id)
@@ -151,6 +153,14 @@ class TaskStarter(Reconciler[str]):
             for sibling in self.tables.list_slot_tasks(get_slot_key(task))
             if _is_waiting(sibling)
         )
+
+
+def _compute_stop_timeout_ns(task: Task) -> int:
+    """Return how long a successor waits for a stopping task."""
+    if not has_readiness(task):
+        return PREDECESSOR_TIMEOUT_NS
+    grace_ns = get_stop_grace_s(task) * NANOS
+    return PREDECESSOR_TIMEOUT_NS + read_durations_ns(task).get(DRAIN_LABEL, 0) + grace_ns
 
 
 def _is_waiting(task: Task) -> bool:

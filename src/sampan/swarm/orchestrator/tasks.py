@@ -15,6 +15,7 @@ from sampan.swarm.model import (
     Service,
     ServiceEndpoint,
     Task,
+    TaskBaseline,
     TaskStatus,
     encode_base36,
 )
@@ -31,6 +32,7 @@ from sampan.swarm.service_labels import find_scaling
 from sampan.swarm.states import NodeState, TaskState, is_terminal_state
 from sampan.swarm.store.interface import Change, StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables
+from sampan.swarm.task_settings import has_outdated_settings, has_readiness
 from sampan.swarm.volume_moves import has_moving_volumes
 from sampan.wire.services import PlacementRules, PortConfig, ServiceSpec, TaskSpec
 
@@ -66,7 +68,13 @@ def make_task(
         desired_state=desired,
         job_iteration=get_iteration(service) if is_job(service) else None,
         metered=find_scaling(service.spec) is not None,
+        baseline=get_baseline(service),
     )
+
+
+def get_baseline(service: Service) -> TaskBaseline | None:
+    """Return the baseline of the service's unfinished update (baseline.py), if it has one."""
+    return service.update_status.baseline if service.update_status else None
 
 
 def make_successor(service: Service, now_ns: int, old: Task, predecessors: Iterable[Task]) -> Task:
@@ -115,6 +123,14 @@ def is_serving(task: Task) -> bool:
 def plan_shutdown(tasks: Iterable[Task]) -> list[Change]:
     """Return the changes that set the tasks' desired state to shutdown, where it is lower."""
     return [change for task in tasks for change in plan_desired_state(task, TaskState.SHUTDOWN)]
+
+
+def plan_drain(task: Task, tables: Tables) -> list[Change]:
+    """Plan the shutdown of a task whose successor starts afterwards; mark the last to serve."""
+    if is_serving(task) and has_readiness(task):
+        serving = filter(is_serving, tables.list_service_tasks(task.service_id))
+        task = replace(task, is_last=all(other.id == task.id for other in serving))
+    return plan_desired_state(task, TaskState.SHUTDOWN)
 
 
 def plan_desired_state(task: Task, state: TaskState) -> list[Change]:
@@ -176,13 +192,16 @@ def sort_by_age(tasks: Iterable[Task]) -> list[Task]:
 def is_dirty(service: Service, task: Task, tables: Tables) -> bool:
     """Return whether the task must be replaced: it is outdated or marked to move.
 
-    A task of another spec version is outdated only if its task template or endpoint differs.
-    Changed constraints that its node still meets do not count.
+    A task of another spec version is outdated only if its task template, its endpoint or one of
+    the labels in task_settings.py differs. Changed constraints that its node still meets do not
+    count.
     """
     if task.is_relocating:
         return True
     if service.spec_version and task.spec_version == service.spec_version:
         return False
+    if has_outdated_settings(service, task):
+        return True
     desired_spec = service.spec.TaskTemplate
     if desired_spec != task.spec and not _differs_in_met_constraints(desired_spec, task, tables):
         return True

@@ -25,8 +25,10 @@ from sampan.lib import log
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.concurrency.tasks import TaskGroup, background_tasks
 from sampan.swarm.model import Service, Task
+from sampan.swarm.orchestrator.baseline import POLL_INTERVAL_NS, is_baseline_pending
 from sampan.swarm.orchestrator.rollout import (
     IN_PROGRESS_STATES,
+    PAUSED_STATES,
     RollingUpdate,
     mark_finished,
     mark_started,
@@ -37,8 +39,6 @@ from sampan.swarm.reconciler import ChangeGroup, Key, Reconciler
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
 from sampan.swarm.store.tables import SlotKey, get_slot_key
-
-PAUSED_STATES = frozenset({"paused", "rollback_paused"})
 
 PendingUpdate = tuple[Service, list[Slot]]
 
@@ -172,6 +172,13 @@ class SlotOrchestrator(Reconciler[Key]):
         for change in group:
             if isinstance(change, Create):
                 self._starter.forget(change.item.id)
+
+    def _postpone_for_baseline(self, key: Key, service: Service) -> bool:
+        """Requeue the key and return True if new tasks must wait for an update's baseline."""
+        is_pending = is_baseline_pending(service, self.tables, self.clock.now_ns())
+        if is_pending:
+            self.enqueue_after(key, POLL_INTERVAL_NS)
+        return is_pending
 
     def _plan_new_task(
         self, service: Service, old_tasks: Sequence[Task], slot: int = 0, node_id: str = ""
