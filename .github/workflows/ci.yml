@@ -15,6 +15,9 @@ jobs:
       fail-fast: false
       matrix:
         debian: ["12", "13"]
+        stage: [tests, packages, pythons]
+        exclude:
+          - {debian: "13", stage: pythons} # this stage unpacks its own Pythons
     container:
       image: debian:${{ matrix.debian }}
       # The tests start engines: they need the kernel's features, and a disk that can carry overlays.
@@ -25,7 +28,7 @@ jobs:
         with:
           fetch-depth: 0 # released versions are taken from the history
       - run: git config --global --add safe.directory "$PWD"
-      - if: github.event_name != 'schedule'
-        run: .ci/run
-      - if: github.event_name == 'schedule'
+      - if: github.event_name != 'schedule' || matrix.stage != 'tests'
+        run: .ci/run ${{ matrix.stage }}
+      - if: github.event_name == 'schedule' && matrix.stage == 'tests'
         run: scripts/test --full
