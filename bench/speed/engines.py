@@ -11,7 +11,7 @@ from pathlib import Path
 
 from integration.harness import SAMPAN, Engine
 from sampan.linux import libc
-from support.dockerd import PATH, PEERS, unmount_below
+from support.dockerd import PATH, PEERS, Dockerd, unmount_below
 
 _PODMAN = {
     "containers.conf": """
@@ -56,6 +56,15 @@ def sampan(*options: str, program: Path = SAMPAN) -> Iterator[Engine]:
         yield engine
     finally:
         engine.destroy()
+
+
+class DockerdClients(Engine):
+    """The clients of the test harness, connected to a dockerd that runs already."""
+
+    def __init__(self, daemon: Dockerd) -> None:
+        self.home = daemon.home
+        self.host = daemon.host
+        self.socket = Path(daemon.host.removeprefix("unix://"))
 
 
 @contextmanager

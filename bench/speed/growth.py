@@ -7,6 +7,9 @@ what each row adds, in percent of an empty table's time, is compared with the fi
 full engine's daemon is killed and started again, and everything is removed at once, as `system
 prune` does.
 
+At the last step, a dockerd gets the same load, and each command runs alternately on both full
+engines, with the same client. Its stopped containers are only created.
+
 Status 1 if a bound is missed. Everything is taken away again.
 """
 
@@ -18,17 +21,18 @@ import statistics
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.speed.engines import own_place, sampan
+from bench.speed.engines import DockerdClients, own_place, sampan
 from integration.harness import BUSYBOX, Engine
-from support.filling import Load, fill
+from support.dockerd import dockerd
+from support.filling import Load, every, fill
 
 VERB_RATIO = 1.2
 ROW_RATIO = 1.2
-ANSWERS_S = 2.0
+ANSWERS_S = 1.5
 POOLS = ("--default-address-pool", "base=10.0.0.0/8,size=24")  # Docker's are 31 networks
 PROJECT = "services:\n" + "".join(
     f"  {name}: {{image: {BUSYBOX}, command: sleep 1000, stop_grace_period: 0s}}\n"
@@ -110,25 +114,25 @@ def time_once(engine: Engine, verb: Verb) -> float:
     return took_s
 
 
-def compare(full: Engine, empty: Engine, verb: Verb, rounds: int) -> tuple[float, float]:
-    """Median seconds on the full engine, and the median ratio."""
+def compare(full: Engine, other: Engine, verb: Verb, rounds: int) -> tuple[float, ...]:
+    """Return the median seconds on each engine, and the median ratio."""
     time_once(full, verb)
     times = []
     for number in range(rounds):
         if number % 2:
-            other_s = time_once(empty, verb)
+            other_s = time_once(other, verb)
             own_s = time_once(full, verb)
         else:
             own_s = time_once(full, verb)
-            other_s = time_once(empty, verb)
-        times.append((own_s, own_s / other_s))
-    return statistics.median(s for s, _ in times), statistics.median(ratio for _, ratio in times)
+            other_s = time_once(other, verb)
+        times.append((own_s, other_s, own_s / other_s))
+    return tuple(map(statistics.median, zip(*times, strict=True)))
 
 
 def measure_rows(full: Engine, empty: Engine, words: tuple[str, ...], rounds: int) -> float:
     """What each row adds, in percent of the time of an empty table."""
     printed = full.docker(*words).stdout.count("\n") - empty.docker(*words).stdout.count("\n")
-    _, ratio = compare(full, empty, Verb(words), rounds)
+    *_, ratio = compare(full, empty, Verb(words), rounds)
     return max(ratio - 1, 0) * 100 / max(printed, 1)
 
 
@@ -150,8 +154,31 @@ def fill_and_weigh(full: Engine, present: Load, wanted: Load, table: Table) -> N
 
 def measure_step(full: Engine, empty: Engine, rounds: int, table: Table) -> None:
     for name, verb in VERBS.items():
-        took_s, ratio = compare(full, empty, verb, rounds)
+        took_s, _, ratio = compare(full, empty, verb, rounds)
         table.add(f"`{name}`", f"{took_s:.3f} s ({ratio:.2f})", holds=ratio <= VERB_RATIO)
+
+
+def compare_with_dockerd(full: Engine, peer: Engine, rounds: int, table: Table) -> None:
+    listings = {name: Verb(words) for name, words in LISTINGS.items()}
+    for name, verb in (VERBS | listings).items():
+        took_s, peer_s, ratio = compare(full, peer, verb, rounds)
+        cell = f"{took_s:.3f} s; {peer_s:.3f} s ({ratio:.2f})"
+        table.add(f"`{name}`: Sampan; dockerd", cell, holds=ratio < 1)
+
+
+@contextmanager
+def fill_dockerd(load: Load) -> Iterator[Engine]:
+    """Yield a full dockerd in new namespaces, in which this process remains."""
+    own_place()
+    with dockerd(*POOLS) as daemon:
+        peer = DockerdClients(daemon)
+        try:
+            prepare(peer)
+            list(fill(peer, Load(0), load, runs_stopped=False))
+            yield peer
+        finally:
+            running = peer.call("GET", "/containers/json")
+            every(running, lambda row: peer.request("POST", f"/containers/{row['Id']}/kill"))
 
 
 def restart(full: Engine, table: Table) -> None:
@@ -191,6 +218,8 @@ def grow(full: Engine, empty: Engine, steps: Sequence[Load], rounds: int) -> Tab
             holds = measured <= first.setdefault(name, measured) * ROW_RATIO
             table.add(f"`{name}`, for each row", f"{measured:.2f} %", holds=holds)
     restart(full, table)
+    with fill_dockerd(present) as peer:
+        compare_with_dockerd(full, peer, rounds, table)
     remove_everything(full, table)
     return table
 

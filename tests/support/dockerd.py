@@ -18,15 +18,20 @@ PATH = f"{DOCKERD}/usr/sbin:{DOCKERD}/usr/bin:{PEERS}/conda/bin:{os.environ['PAT
 WAIT_S = 30
 
 
+def list_fastest_options() -> list[str]:
+    options = ["--userland-proxy=false"]
+    if (crun := PEERS / "conda/bin/crun").exists():  # Debian 12's is too old for this dockerd
+        options += ["--add-runtime", f"crun={crun}", "--default-runtime", "crun"]
+    return options
+
+
 class Dockerd:
     """Docker's daemon, set to its fastest."""
 
     def __init__(self, *options: str) -> None:
         self.home = Path(tempfile.mkdtemp(prefix="sampan-dockerd-"))
         self.host = f"unix://{self.home}/docker.sock"
-        if (crun := PEERS / "conda/bin/crun").exists():  # Debian 12's is too old for this dockerd
-            options = ("--add-runtime", f"crun={crun}", "--default-runtime", "crun", *options)
-        self._options = options
+        self._options = (*list_fastest_options(), *options)
 
     def start(self) -> None:
         assert shutil.which("dockerd", path=PATH), "no dockerd: run scripts/setup --benches"
@@ -36,7 +41,7 @@ class Dockerd:
                 [
                     *("dockerd", "--data-root", home / "data", "--exec-root", home / "exec"),
                     *("-p", home / "pid", "-H", self.host),
-                    *("--userland-proxy=false", *self._options),
+                    *self._options,
                 ],
                 env={**os.environ, "PATH": PATH},
                 stdout=out,

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from integration.harness import BUSYBOX, Engine, busybox_rootfs
 
 CLIENTS = 4
-BATCH = 25
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +41,13 @@ class Load:
         return f"{self.running} running"
 
 
-def fill(engine: Engine, present: Load, wanted: Load) -> Iterator[tuple[str, int]]:
-    """From one load to the next: tells what there is more of, kind by kind, as it is there."""
+def fill(
+    engine: Engine, present: Load, wanted: Load, *, runs_stopped: bool = True
+) -> Iterator[tuple[str, int]]:
+    """Go from one load to the next, and yield each kind of object with the number added.
+
+    Without `runs_stopped`, the stopped containers are only created, which is much faster.
+    """
     images = range(present.images, wanted.images)
     engine.docker("load", "-q", stdin=archive_images(images), timeout=600)
     yield "image", len(images)
@@ -51,16 +55,12 @@ def fill(engine: Engine, present: Load, wanted: Load) -> Iterator[tuple[str, int
     every(networks, lambda number: make_network(engine, number))
     yield "network", len(networks)
     stopped = range(present.stopped, wanted.stopped)
-    bring_up_all(engine, [stop_container(number) for number in stopped])
+    add_stopped = start_container if runs_stopped else create_container
+    every(stopped, lambda number: add_stopped(engine, stop_container(number)))
     yield "stopped container", len(stopped)
     running = range(present.running, wanted.running)
-    bring_up_all(engine, [run_container(number, wanted.networks) for number in running])
+    every(running, lambda number: start_container(engine, run_container(number, wanted.networks)))
     yield "running container", len(running)
-
-
-def bring_up_all(engine: Engine, wants: Sequence[object]) -> None:
-    batches = [wants[first : first + BATCH] for first in range(0, len(wants), BATCH)]
-    every(batches, lambda batch: bring_up(engine, batch))
 
 
 def every(items: Sequence[object], work: Callable[..., None]) -> None:
@@ -88,9 +88,13 @@ def stop_container(number: int) -> dict[str, object]:
     return {"Name": f"ended-{number}", "Config": config}
 
 
-def bring_up(engine: Engine, containers: Sequence[object]) -> None:
-    told = post(engine, "/sampan/containers", {"Containers": containers})
-    assert b'"Error"' not in told, told.decode()[-1000:]
+def create_container(engine: Engine, container: dict[str, object]) -> None:
+    post(engine, f"/containers/create?name={container['Name']}", container["Config"])
+
+
+def start_container(engine: Engine, container: dict[str, object]) -> None:
+    create_container(engine, container)
+    engine.call("POST", f"/containers/{container['Name']}/start")
 
 
 def make_network(engine: Engine, number: int) -> None:

@@ -248,10 +248,10 @@ def on_each(act: Callable[[LabNode], object], nodes: Sequence[LabNode]) -> None:
 class Lab:
     """`size` nodes. All of it is gone after `close`, also of a start that failed."""
 
-    def __init__(self, size: int, *options: str, subnet: str = SUBNET) -> None:
+    def __init__(self, size: int, *options: str, subnet: str = SUBNET, node_type=LabNode) -> None:
         self.home = Path(tempfile.mkdtemp(prefix="sampan-lab-"))
         self.wires = Wires(self.home, size, subnet)
-        self.nodes = [LabNode(self.wires, number, options) for number in range(size)]
+        self.nodes = [node_type(self.wires, number, options) for number in range(size)]
 
     def __enter__(self) -> Self:
         try:
