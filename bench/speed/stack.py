@@ -15,6 +15,7 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -22,9 +23,8 @@ from bench.speed.engines import own_place
 from integration.harness import BUSYBOX, busybox_rootfs
 from integration.swarm.faults import Swarm, until
 from integration.swarm.lab import SUBNET, Lab, LabNode
-from concurrent.futures import ThreadPoolExecutor
-from support.programs import program
 from support.dockerd import PATH, list_fastest_options
+from support.programs import program
 
 CHANGE = "from a one-line change until all tasks run it (s)"
 SENT = "sent between nodes meanwhile (MB)"

@@ -19,6 +19,7 @@ from sampan.daemon.tasks.images import SharedImages
 from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.payloads import PayloadFiles
 from sampan.daemon.tasks.roles import SwarmRoles
+from sampan.daemon.tasks.stack_status import StackStatus
 from sampan.daemon.tasks.volumes import MovingVolumes
 from sampan.engine.containers.create.names import generate_name
 from sampan.engine.info import SystemInfo
@@ -94,6 +95,9 @@ class SwarmWiring:
             random_name=self._make_service_name,
             find_image=engine.shared_images.find_local,
         )
+        reports_path = files.worker_dir / "node-backups.json"
+        problems = lazy.recorder.recorder.problems.open
+        StackStatus(self.data, reports_path, core.workers, self.api, problems).register(core.events)
 
     async def start(self) -> None:
         """Resume this node's membership, if any."""
