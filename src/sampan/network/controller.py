@@ -44,6 +44,7 @@ from sampan.network.model import (
 )
 from sampan.network.networks import NetworkTable
 from sampan.network.overlay.attacher import AddressPending
+from sampan.network.overlay.ingress_filter import IngressFilter
 from sampan.network.overlay.return_routes import ReturnRoutes
 from sampan.network.overlay.vips import VirtualAddresses
 from sampan.network.pending_endpoints import PendingEndpoints
@@ -96,6 +97,7 @@ class SandboxController:
         self._gwbridge = gwbridge
         self._vips = vips
         self._return_routes = return_routes
+        self.ingress_filter = IngressFilter(settings.netns_root)
         self.permanent = PermanentAddresses(settings, addresses, self.list_endpoints)
         self._pending = PendingEndpoints(settings.pending_root)
         self._sandboxes: dict[str, Sandbox] = {}
@@ -242,6 +244,7 @@ class SandboxController:
                 undo.callback(self._vips.leave, container_id, netns.path, network.id)
                 self._vips.join(container_id, netns.path, network.id)
                 self._return_routes.write_sandbox(container_id, endpoint)
+                self.ingress_filter.join(container_id, endpoint)
             self._register_endpoint(container_id, netns, endpoint)
             self._sync_gwbridge_endpoint(container_id, netns)
             self.permanent.refresh(network.id)

@@ -22,6 +22,7 @@ from msgspec import Struct, field
 from sampan.daemon.containers import LifecycleOperations
 from sampan.daemon.tasks.draining import drain_task
 from sampan.daemon.tasks.file_renewal import list_stale, replace_files
+from sampan.daemon.tasks.image_layers import LayerQuery
 from sampan.daemon.tasks.images import SharedImages, finish_pull, parse_tagged
 from sampan.daemon.tasks.payloads import Payload, PayloadFiles, render_payloads
 from sampan.daemon.tasks.readiness import TaskReadiness, find_domain_port
@@ -61,7 +62,7 @@ from sampan.swarm.agent.executor import (
 )
 from sampan.swarm.agent.templates import TemplateExpander
 from sampan.swarm.model import BaselineRequest, ContainerStatus, Node, Task, TaskBaseline
-from sampan.swarm.task_settings import has_readiness
+from sampan.swarm.task_settings import has_readiness, is_atomic
 from sampan.wire.services import PortConfig
 
 log = logging.getLogger(__name__)
@@ -148,12 +149,14 @@ class ContainerController(BaseComponent):
         pulled again unless it is named by digest; a failed pull is logged. Raises NotFound with the
         registry's reason if the image is still missing.
         """
+        has_id = bool(container_spec.get_container_spec(self.task).ImageID)
+        if has_id and is_atomic(self.task):
+            return await self._fetch_built(image)
         reference = parse_tagged(image)
-        is_present = await self._is_image_present(image)
+        is_present = await self.engine.shared_images.has_image(image)
         if is_present and reference.digest is not None:
             return ""
         # Peers serve whatever the tag names now, which may differ from the task's image id.
-        has_id = bool(container_spec.get_container_spec(self.task).ImageID)
         if (
             not is_present
             and not has_id
@@ -173,9 +176,8 @@ class ContainerController(BaseComponent):
             )
             if image_id := await self._fetch_by_id(image):
                 return image_id
-            if not await self._is_image_present(image):
-                await self.engine.shared_images.fetch_archive(self.task)
-            if not await self._is_image_present(image):
+            await self.engine.shared_images.fetch_archive(self.task)
+            if not await self.engine.shared_images.has_image(image):
                 reason = error.message
                 if isinstance(error, PullDenied) and not credentials:
                     reason += (
@@ -184,6 +186,19 @@ class ContainerController(BaseComponent):
                     )
                 raise NotFound(f"image {image} can't be pulled: {reason}") from error
         return ""
+
+    async def _fetch_built(self, name: str) -> str:
+        """Return the task's image id once this node has that image, without asking a registry."""
+        if image_id := await self._fetch_by_id(name):
+            return image_id
+        if await self.engine.shared_images.has_image(
+            container_spec.get_container_spec(self.task).ImageID
+        ):
+            raise InvalidArgument(
+                f"image {name} was built for another architecture: constrain the service with "
+                "node.platform.arch, or deploy a multi-platform image from a registry"
+            )
+        raise NotFound(f"no manager has the deployed build of image {name}: deploy it again")
 
     async def _fetch_by_id(self, name: str) -> str:
         """Fetch the image with the task's image id from a manager, and return that id.
@@ -195,9 +210,8 @@ class ContainerController(BaseComponent):
         if not image_id:
             return ""
         shared = self.engine.shared_images
-        failure = ""
-        if not (await self._is_image_present(image_id) and await self._is_image_present(name)):
-            failure = await shared.fetch_archive(self.task, by_id=True)
+        query = LayerQuery(image=image_id, task=self.task.id)
+        failure = await shared.fetch_by_id(query, "" if is_atomic(self.task) else name)
         try:
             image = await self.engine.workers.run(shared.images.resolve, image_id)
         except NotFound as error:
@@ -208,13 +222,6 @@ class ContainerController(BaseComponent):
             log.warning(fields("task.image_id_gone", task=self.task.id, image=name, id=image_id))
             return ""
         return image_id if is_compatible(image.spec.platform, host_platform()) else ""
-
-    async def _is_image_present(self, image: str) -> bool:
-        try:
-            await self.engine.workers.run(self.engine.shared_images.images.resolve, image)
-        except SampanError:
-            return False
-        return True
 
     async def _check_networks(self) -> None:
         """Raise DependencyNotReady unless this node has the task's networks and IPv4 addresses."""

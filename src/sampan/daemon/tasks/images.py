@@ -4,25 +4,36 @@ A node serves manifests and blobs over the swarm's TLS, like a registry mirror. 
 only missing layers, verifies each digest, and falls back to the registry. A manager names the
 sources and authorizes access (swarm/image_sources.py).
 
-The last resort is a `docker save` archive from a manager. It covers an unreachable registry, and
-locally built images, which have no manifest to serve. Tasks refer to such an image by id, because
-each build moves its tag. A node gets only its own tasks' images, and private images only with their
-credentials.
+Tasks refer to a locally built image by id, because each build moves its tag. Managers send such an
+image layer by layer (image_layers.py). The last resort is a `docker save` archive from a manager,
+for an unreachable registry and for older managers. A node gets only its own tasks' images, and
+private images only with their credentials.
 """
 
 import asyncio
 import logging
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 
 import aiohttp
 from aiohttp import web
 from msgspec import Struct, field
 
+from sampan.daemon.tasks.image_layers import DESCRIBE_IMAGE, LayerQuery, LayerTransfer
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tar import Loader, Saver
-from sampan.errors import InvalidArgument, NotFound, SampanError
+from sampan.errors import Internal, InvalidArgument, NotFound, SampanError, Unavailable
+from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.structs import BaseComponent
@@ -82,6 +93,14 @@ class SharedImages(BaseComponent):
     workers: Workers
     managers: ManagerCaller | None = None
     _grants: dict[tuple[str, str], _Grant] = field(default_factory=dict)
+    _fetches: KeyedLocks = field(default_factory=KeyedLocks)  # by image; waiters need the result
+    _layers: LayerTransfer | None = None
+
+    @property
+    def layers(self) -> LayerTransfer:
+        if self._layers is None:
+            self._layers = LayerTransfer(**self.loader.stores, events=self.loader.events)
+        return self._layers
 
     # --- fetching ---------------------------------------------------------------------------------
 
@@ -122,33 +141,71 @@ class SharedImages(BaseComponent):
         pull = self.puller.pull_reference
         await finish_pull(pull(reference, platform=None, credentials=ANONYMOUS, resolver=resolver))
 
-    async def fetch_archive(self, task: Task, *, by_id: bool = False) -> str:
-        """Load the task's image from the first manager that has it; do nothing if none has.
+    async def fetch_archive(self, task: Task) -> None:
+        """Load the image with the task's image name from a manager, unless this node has it."""
+        image = get_container_spec(task).Image
+        await self._fetch_from_managers(
+            image, partial(self._load_archive, ImageQuery(task=task.id))
+        )
+
+    async def fetch_by_id(self, query: LayerQuery, tag: str) -> str:
+        """Copy an image from a manager and give it the `tag`, unless this node has the image.
 
         Returns the last error if a manager that may have the image didn't deliver it, else "".
         """
-        if (caller := self.managers) is None:
-            return ""
-        request = ImageQuery(task=task.id, by_id=by_id)
-        failures = []
-        for address in caller.managers.list_in_order():
-            try:
-                async with (
-                    caller.client.download(
-                        address, ARCHIVE_PATH, request, read_timeout_s=ARCHIVE_READ_TIMEOUT_S
-                    ) as chunks,
-                    aclosing(self.loader.load(chunks, quiet=True)) as progress,
-                ):
-                    failures = [str(item["error"]) async for item in progress if "error" in item]
-            except NotFound:
-                continue
-            except SampanError as error:
-                failures = [error.message]
-            if not failures:
-                log.info(fields("task.image_handed", task=task.id, manager=address))
+        return await self._fetch_from_managers(query.image, partial(self._copy_layers, query, tag))
+
+    async def _fetch_from_managers(
+        self, image: str, fetch: Callable[[PeerClient, str], Awaitable[None]]
+    ) -> str:
+        """Try the managers in turn; return the last error other than NotFound, or ""."""
+        async with self._fetches.hold(image):
+            if (caller := self.managers) is None or await self.has_image(image):
                 return ""
-            log.warning(fields("task.image_not_handed", manager=address, why=failures[0]))
-        return failures[0] if failures else ""
+            failure = ""
+            for address in caller.managers.list_in_order():
+                try:
+                    await fetch(caller.client, address)
+                except NotFound:
+                    continue
+                except (SampanError, OSError) as error:
+                    failure = error.message if isinstance(error, SampanError) else str(error)
+                    log.info(fields("image.not_sent", image=image, manager=address, why=failure))
+                else:
+                    return ""
+            return failure
+
+    async def _copy_layers(
+        self, query: LayerQuery, tag: str, client: PeerClient, address: str
+    ) -> None:
+        try:
+            offer = await client.call(address, DESCRIBE_IMAGE, query)
+        except Internal as error:  # an older manager has no such route
+            if not query.task:
+                raise Unavailable(f"manager {address} can't send layers: upgrade it") from error
+            await self._load_archive(ImageQuery(task=query.task, by_id=True), client, address)
+        else:
+            await self.layers.receive(client, address, query, offer, tag)
+
+    async def _load_archive(self, query: ImageQuery, client: PeerClient, address: str) -> None:
+        async with (
+            client.download(
+                address, ARCHIVE_PATH, query, read_timeout_s=ARCHIVE_READ_TIMEOUT_S
+            ) as chunks,
+            aclosing(self.loader.load(chunks, quiet=True)) as progress,
+        ):
+            failures = [str(item["error"]) async for item in progress if "error" in item]
+        if failures:
+            raise Unavailable(failures[0])
+        log.info(fields("task.image_handed", task=query.task, manager=address))
+
+    async def has_image(self, image: str) -> bool:
+        """Return whether this node has an image with this name or id."""
+        try:
+            await self.workers.run(self.images.resolve, image)
+        except SampanError:
+            return False
+        return True
 
     async def find_local(self, name: str) -> ManagerImage | None:
         """Return this node's image with a tag; None if it is missing, and for a digest or an id."""

@@ -3,12 +3,13 @@
 import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from sampan.daemon.tasks.images import SharedImages
 from sampan.errors import NotFound
+from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.image_sources import ImageQuery
 from sampan.swarm.peer.client import KnownManagers, ManagerCaller
 from sampan.swarm.store.interface import ObjectMissing
@@ -43,7 +44,10 @@ def test_the_first_manager_with_the_complete_image_is_enough():
     archives = {"a": None, "b": b"half", "c": b"whole"}
     managers = KnownManagers(archives)
     managers.list_in_order = lambda: list(archives)
-    handed = SharedImages(*[None] * 4, loader, None, ManagerCaller(Client(archives), managers))
+    images = SimpleNamespace(resolve=Mock(side_effect=NotFound("No such image")))
+    handed = SharedImages(
+        images, *[None] * 3, loader, Workers(), ManagerCaller(Client(archives), managers)
+    )
     asyncio.run(handed.fetch_archive(task("t1")))
     assert loader.loaded == [b"half", b"whole"]
 
