@@ -114,7 +114,8 @@ class LabNode:
     def __init__(self, wires: Wires, number: int, options: tuple[str, ...]) -> None:
         self._wires = wires
         self._number = number
-        self._options = options
+        self.options = options
+        self.environment: dict[str, str] = {}  # of the daemon, in addition to ours
         self.name = f"node{number + 1}"
         self.address = wires.addresses[number]
         self.netns = wires.paths[number]
@@ -143,15 +144,22 @@ class LabNode:
             *("--data-root", self.data_root, "--exec-root", self.home / "exec"),
             *("--pidfile", self.home / "pid", "-H", self.host, "--log-level", "debug"),
             *("--insecure-registry", SUBNET),  # one that a test runs in the lab
-            *self._options,
+            *self.options,
         ]
-        if fork := fork_elsewhere(words, self.log, [self.netns], hostname=self.name):
+        if fork := fork_elsewhere(
+            words, self.log, [self.netns], hostname=self.name, **self.environment
+        ):
             return fork
         entering = ["nsenter", f"--net={self.netns}", "--", "unshare", "--uts", "--"]
         naming = ["sh", "-c", 'hostname "$0" && exec "$@"', self.name]
         with self.log.open("ab") as out:
             streams = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": out}
-            return subprocess.Popen([*entering, *naming, *words], **streams, start_new_session=True)
+            return subprocess.Popen(
+                [*entering, *naming, *words],
+                **streams,
+                env=os.environ | self.environment,
+                start_new_session=True,
+            )
 
     def answers(self) -> bool:
         with socket.socket(socket.AF_UNIX) as client, suppress(OSError):
