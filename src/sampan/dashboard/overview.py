@@ -9,6 +9,7 @@ from sampan.dashboard.disk import DiskMeter
 from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.rows import make_row
 from sampan.errors import SampanError
+from sampan.wire.extensions.domain_views import DomainView
 from sampan.wire.recorder.records import EngineStatus, LoadPoint, LoadReport
 from sampan.wire.recorder.subjects import SubjectView, is_service
 from sampan.wire.swarm_views import NodeView, ServiceView
@@ -17,6 +18,7 @@ from sampan.wire.system import Info
 _ROWS_PER_PAGE = 60
 _MAX_DETAILED_SUBJECTS = 100  # with more, charts use the engine's hourly aggregates
 _SHORT_HISTORY_S = 2 * 3600  # a shorter history is charted over 1 hour, not 24
+_DOMAINS_CACHE_S = 15  # each request queries all entry nodes
 _SORT_FIELDS = {"processor": "Cpu", "memory": "Memory"}
 
 
@@ -36,16 +38,14 @@ async def show_overview(
         subject.First > time.time() - _SHORT_HISTORY_S for subject in subjects if subject.First
     )
     span, cache_s = ("1h", 60) if is_short_history else ("24h", 300)
-    points = (
-        48
-        if sum(bool(subject.Containers) for subject in subjects) <= _MAX_DETAILED_SUBJECTS
-        else 12
-    )
-    status, recent_load, history, swarm = await asyncio.gather(
+    active_count = sum(bool(subject.Containers) for subject in subjects)
+    points = 48 if active_count <= _MAX_DETAILED_SUBJECTS else 12
+    status, recent_load, history, swarm, domains = await asyncio.gather(
         engine.read("/sampan/status", EngineStatus),
         attempt(engine.read("/sampan/load", LoadReport, since="2m", points=1)),
         attempt(engine.read("/sampan/load", LoadReport, keep_s=cache_s, since=span, points=points)),
         attempt(_read_swarm(engine) if host.Swarm.ControlAvailable else asyncio.sleep(0)),
+        attempt(_read_swarm_domains(engine, host)),
     )
     latest = {name: points[-1] for name, points in _index_by_subject(recent_load).items()}
     problems = {problem.Subject: problem for problem in status.Problems}
@@ -71,6 +71,7 @@ async def show_overview(
         "host": host,
         "disk": disk,
         "swarm": swarm,
+        "swarm_domains": domains,
         "subjects": subjects,
         "pages": pages,
         "is_grouped": not order,
@@ -94,6 +95,13 @@ def _index_by_subject(report: LoadReport | SampanError) -> dict[str, list[LoadPo
 async def _read_swarm(engine: EngineReader) -> tuple[list[NodeView], list[ServiceView]]:
     nodes = await engine.read("/nodes", list[NodeView])
     return nodes, await engine.read("/services", list[ServiceView], status=1)
+
+
+async def _read_swarm_domains(engine: EngineReader, host: Info) -> list[DomainView]:
+    if not host.Swarm.ControlAvailable:
+        return []
+    rows = await engine.read("/sampan/domains", list[DomainView], keep_s=_DOMAINS_CACHE_S)
+    return [row for row in rows if row.Service]
 
 
 def _sum_by_time(points: Iterable[LoadPoint]) -> list[LoadPoint]:

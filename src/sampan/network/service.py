@@ -133,6 +133,10 @@ class NodeNetworking:
         """Return whether the routing mesh publishes a service's port on this node."""
         return self._started and self._parts.mesh.has_ports
 
+    @property
+    def route_failure(self) -> str:
+        return self._parts.mesh.route_failure if self._started else ""
+
     async def close(self, *, remove: bool = False) -> None:
         """Stop DNS, relays and the thread. Bridges and rules keep working unless `remove`."""
         if self._rootless:

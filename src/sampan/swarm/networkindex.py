@@ -6,6 +6,7 @@ messages and node labels, affect no network state.
 
 from collections.abc import Iterable, Iterator
 
+from sampan.swarm.domains.entry_nodes import is_entry_requested, supports_domains
 from sampan.swarm.model import Network, Node, Object, Service, Task
 from sampan.swarm.orchestrator.tasks import is_on_node, is_serving
 from sampan.swarm.states import NodeState
@@ -98,10 +99,13 @@ def _extract_relevant(item: Object) -> object:
     if isinstance(item, Task):
         if not is_on_node(item):
             return None
-        return is_serving(item), item.node_id, item.networks, item.service_name
+        port = item.status.domain_port
+        return is_serving(item), item.node_id, item.networks, item.service_name, port
     if isinstance(item, Node):
         down = item.status.state == NodeState.DOWN
-        return down, item.data_path_addr, item.attachments, item.description.encryption_key
+        is_entry = is_entry_requested(item) and supports_domains(item)
+        key = item.description.encryption_key
+        return down, item.data_path_addr, item.attachments, key, is_entry
     if isinstance(item, Service):
         return item.spec, item.endpoint
     return item if isinstance(item, Network) else None

@@ -4,6 +4,7 @@ States are computed on demand and cached until a commit affects the network.
 """
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -15,6 +16,8 @@ from sampan.network.overlay.model import (
     OverlayState,
 )
 from sampan.swarm.allocator.subnets import has_ipv6
+from sampan.swarm.domains.entry_nodes import is_entry_requested, list_entry_nodes
+from sampan.swarm.domains.sites import ServiceSites, SitePlanner
 from sampan.swarm.model import Network, Node, Service, Task, TaskAttachment
 from sampan.swarm.networkindex import NetworkIndex, is_relevant, map_node_addresses
 from sampan.swarm.networkstate import IngressPort, NodeNetworks
@@ -24,6 +27,7 @@ from sampan.swarm.service_labels import get_proxy_protocol, preserves_source_ip
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import StoreCommit
 from sampan.swarm.store.tables import Tables
+from sampan.wire.extensions.swarm_sites import EntryPlan
 
 OVERLAY = "overlay"
 OPTION_MTU = "com.docker.network.driver.mtu"
@@ -41,12 +45,15 @@ class NetworkStates:
         self._states: dict[str, OverlayState] = {}
         self._node_states: dict[tuple[str, str], OverlayState] = {}  # by node id and network id
         self._ingress: tuple[IngressPort, ...] | None = None
+        self._sites: ServiceSites | None = None
 
     def apply_commit(self, commit: StoreCommit) -> frozenset[str]:
         """Invalidate the states that a commit may have changed, and return their network ids."""
         touched = self._index.apply_commit(commit)
         if any(isinstance(event.item, Service) and is_relevant(event) for event in commit.events):
             self._ingress = None
+        if touched or any(not isinstance(event.item, Task | Node) for event in commit.events):
+            self._sites = None
         self._invalidate(touched)
         return frozenset(touched)
 
@@ -84,12 +91,24 @@ class NetworkStates:
     def get_node_networks(self, node_id: str, *, data_path_port: int) -> NodeNetworks:
         """Return the complete network state that is sent to a node."""
         node = self._tables.find(Node, node_id)
-        return NodeNetworks(
+        networks = NodeNetworks(
             vtep=node.data_path_addr if node else "",
             data_path_port=data_path_port,
             networks=self.list_for_node(node_id),
             ingress=self.list_ingress_ports(),
         )
+        return self._add_domains(networks, node) if node and is_entry_requested(node) else networks
+
+    def _add_domains(self, networks: NodeNetworks, node: Node) -> NodeNetworks:
+        """Add the sites and their routes, if there are any and the node is an entry node."""
+        if self._sites is None:
+            self._sites = plan_service_sites(self._tables)
+        entry_nodes = list_entry_nodes(self._tables.all(Node)) if self._sites.sites else []
+        if node not in entry_nodes:
+            return networks
+        peers = {other.data_path_addr for other in entry_nodes} - {node.data_path_addr, ""}
+        plan = EntryPlan(sites=self._sites.sites, peers=tuple(sorted(peers)))
+        return replace(networks, routes=self._sites.mesh_routes, domains=plan)
 
     def _invalidate(self, touched: set[str]) -> None:
         """Drop the cached states of the networks with these ids, and of the ingress ports."""
@@ -191,7 +210,7 @@ class NetworkStates:
                 names[task.service_id] = task.service_name
                 task_aliases = _find_aliases(task.networks, network.id)
                 aliases.setdefault(task.service_id, set()).update(task_aliases)
-                if self._is_backend(task):
+                if _is_backend(self._tables, task):
                     backends.setdefault(task.service_id, []).append(task)
         for service in self._index.services.get(network.id, {}).values():
             names[service.id] = service.spec.Name
@@ -211,17 +230,12 @@ class NetworkStates:
         """Yield the backends' addresses with a task's name, or a plain container's aliases."""
         for task in network_tasks:
             address = find_address(task.networks, network_id)
-            if not address or not self._is_backend(task):
+            if not address or not _is_backend(self._tables, task):
                 continue
             names = (task.name,) if task.service_id else _find_aliases(task.networks, network_id)
             if names:
                 address6 = find_address(task.networks, network_id, ipv6=True)
                 yield OverlayName(names=names, address=address, address6=address6)
-
-    def _is_backend(self, task: Task) -> bool:
-        """Return whether the task is serving, and its node isn't known to be down."""
-        node = self._tables.find(Node, task.node_id)
-        return is_serving(task) and (node is None or node.status.state != NodeState.DOWN)
 
     def _list_ports(self) -> Iterator[IngressPort]:
         """Yield all services' published ports of the routing mesh, with their backends."""
@@ -235,7 +249,9 @@ class NetworkStates:
             ):
                 continue
             tasks = sorted(self._tables.list_service_tasks(service.id), key=lambda task: task.id)
-            backends = _list_addresses(filter(self._is_backend, tasks), ingress.id)
+            backends = _list_addresses(
+                filter(partial(_is_backend, self._tables), tasks), ingress.id
+            )
             for port in published:
                 yield IngressPort(
                     protocol=port.Protocol or "tcp",
@@ -245,6 +261,22 @@ class NetworkStates:
                     keeps_source=preserves_source_ip(service.spec, port),
                     proxy_protocol=get_proxy_protocol(service.spec, port),
                 )
+
+
+def plan_service_sites(tables: Tables) -> ServiceSites:
+    """Return the sites of all services, with their backends in the ingress network."""
+    ingress_id = next((network.id for network in tables.all(Network) if network.ingress), "")
+
+    def find_backend_address(task: Task) -> str:
+        return find_address(task.networks, ingress_id) if _is_backend(tables, task) else ""
+
+    return SitePlanner(tables, find_backend_address).plan()
+
+
+def _is_backend(tables: Tables, task: Task) -> bool:
+    """Return whether the task is serving, and its node isn't known to be down."""
+    node = tables.find(Node, task.node_id)
+    return is_serving(task) and (node is None or node.status.state != NodeState.DOWN)
 
 
 def _map_by_vtep(nodes: Iterable[Node]) -> dict[str, Node]:

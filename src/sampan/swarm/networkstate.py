@@ -14,7 +14,8 @@ sends the stop signal.
 
 import msgspec
 
-from sampan.network.overlay.model import OverlayState
+from sampan.network.overlay.model import MeshRoute, OverlayState
+from sampan.wire.extensions.swarm_sites import EntryPlan
 
 
 class IngressPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -34,3 +35,6 @@ class NodeNetworks(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     data_path_port: int = 4789
     networks: tuple[OverlayState, ...] = ()
     ingress: tuple[IngressPort, ...] = ()
+    # Only entry nodes get the domains of services.
+    routes: tuple[MeshRoute, ...] = ()
+    domains: EntryPlan | None = None

@@ -16,7 +16,7 @@ from sampan.backup_worker.restore_test.copies import make_copy_name
 from sampan.client.api import Client
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.engine.domains.routes import list_tcp_ports, read_routes
+from sampan.engine.domains.routes import list_tcp_ports
 from sampan.engine.readiness.check import (
     ProbeTarget,
     Readiness,
@@ -32,6 +32,7 @@ from sampan.network.model import HOST
 from sampan.wire import codec
 from sampan.wire.container_views import StateView, SummaryNetworks
 from sampan.wire.containers import ContainerConfig
+from sampan.wire.extensions.domain_routes import read_routes
 from sampan.wire.extensions.labels import BACKUP_DUMP, read_labels
 
 Result = TypeVar("Result")

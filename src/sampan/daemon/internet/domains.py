@@ -1,7 +1,8 @@
-"""The wiring of domains, whose modules are loaded when a container has one."""
+"""The wiring of domains, whose modules are loaded when a container or a service has one."""
 
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
@@ -11,15 +12,18 @@ from sampan.engine.domains.settings import parse_settings
 from sampan.engine.domains.targets import DomainTargets
 from sampan.engine.events import EngineEvent
 from sampan.engine.findings import ProblemFinding, ProblemWatch
-from sampan.errors import InvalidArgument
+from sampan.errors import InvalidArgument, NotFound
 from sampan.linux.privileges import read_privileges
+from sampan.network.service import NodeNetworking
 from sampan.server.routes import EngineRoute, json_route
 from sampan.wire.extensions.domain_names import parse_domains
+from sampan.wire.extensions.domain_views import DomainView
 from sampan.wire.extensions.labels import DOMAIN, DOMAIN_LOGIN, read_labels
+from sampan.wire.extensions.swarm_sites import EntryPlan, EntryReport
 
 if TYPE_CHECKING:
+    from sampan.engine.domains.entry import EntryNode
     from sampan.engine.domains.service import Domains
-    from sampan.engine.domains.views import DomainView
 
 _CONFIG_ACTIONS = frozenset({"create", "start", "destroy"})
 _REPLICA_ACTIONS = ("die", "stop", "pause", "unpause", "health_status", *_CONFIG_ACTIONS)
@@ -31,17 +35,31 @@ def make_domain_targets(core: Core) -> DomainTargets:
     )
 
 
+class ServiceDomains(Protocol):
+    """The domains of the swarm's services. Set when the swarm is loaded."""
+
+    async def describe(self) -> list[DomainView]: ...
+
+    async def release(self, location: str) -> bool: ...
+
+
 class DomainWiring:
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Core, network: NodeNetworking) -> None:
         """Subscribe to events, add a problem watch, and load the service if domains are in use."""
         self._core = core
         self._directory = core.instance.data_root / "domains"
         self._domains: Domains | None = None
+        self._network = network
+        self._entry_file = core.instance.data_root / "swarm/domains.json"
+        self._entry: EntryNode | None = None
+        self.services: ServiceDomains | None = None
         self.reconfigure(core.config)
         core.events.observers.append(self._handle_event)
         core.events.watches.append(ProblemWatch("domains' files", self._find_unused_files))
         if any(map(list_routes, core.containers.list_all())) or self._has_served():
             self._load()
+        if self._entry_file.exists():
+            self._load_entry()
 
     def _has_served(self) -> bool:
         """Return whether a previous daemon may have left Caddy running or protected paths."""
@@ -80,11 +98,43 @@ class DomainWiring:
             ((name, path),) = parse_domains(text)
         except ValueError as error:
             raise InvalidArgument(f"invalid path {text}: use NAME/PATH") from error
-        await self._load().release(name + path.lower())
+        location = name + path.lower()
+        try:
+            await self._load().release(location)
+        except NotFound:
+            if not (self.services and await self.services.release(location)):
+                raise
+        else:
+            if self.services:
+                await self.services.release(location)
 
-    async def describe(self) -> "list[DomainView]":
-        """Return the state of the domains; [] if the domain service isn't loaded."""
-        return await self._domains.describe() if self._domains else []
+    async def describe(self) -> list[DomainView]:
+        """Return the state of the containers' domains, and then of the services' domains."""
+        rows = await self._domains.describe() if self._domains else []
+        return rows + await self.services.describe() if self.services else rows
+
+    def switching_to(self, plan: EntryPlan | None) -> AbstractAsyncContextManager[None]:
+        """Apply the swarm's plan around the block that updates the mesh; None serves nothing."""
+        if plan is None and self._entry is None:
+            return nullcontext()
+        return self._load_entry().switching_to(plan or EntryPlan())
+
+    @property
+    def entry_plan(self) -> EntryPlan:
+        return self._entry.plan if self._entry else EntryPlan()
+
+    async def report_entry(self) -> EntryReport:
+        return await self._entry.report() if self._entry else EntryReport()
+
+    def _load_entry(self) -> "EntryNode":
+        if self._entry is None:
+            from sampan.engine.domains.entry import EntryNode
+
+            self._entry = EntryNode(
+                self._load(), self._entry_file, lambda: self._network.route_failure
+            )
+            self._core.background.spawn(self._entry.run(), what="entry node")
+        return self._entry
 
     async def _find_unused_files(self) -> list[ProblemFinding]:
         """Return findings for unused domain files; [] if the domain service isn't loaded."""
@@ -115,7 +165,11 @@ class DomainWiring:
             shared = self._core.shared
             dispatch = UpstreamDispatcher(**shared, directory=proxy.caddy.directory)
             self._domains = Domains(
-                **shared, proxy=proxy, dispatch=dispatch, settings=self._settings
+                **shared,
+                proxy=proxy,
+                dispatch=dispatch,
+                settings=self._settings,
+                has_live_restore=self._core.config.live_restore,
             )
             self._core.live.stop_observers.append(dispatch.withdraw)
             self._core.live.auth_loaders.append(self._domains.prepare_successor)

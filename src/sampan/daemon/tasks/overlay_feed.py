@@ -10,21 +10,33 @@ retried by `run` every few seconds.
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 
 from sampan.lib.log import fields
 from sampan.network.overlay.model import MeshPort, Topology
 from sampan.network.service import NodeNetworking
 from sampan.swarm.networkstate import NodeNetworks
+from sampan.wire.extensions.swarm_sites import EntryPlan
 
 log = logging.getLogger(__name__)
 
 RETRY_INTERVAL_S = 5.0
 
+# Applies the domains of services around the block that updates their mesh routes.
+SwitchDomains = Callable[[EntryPlan | None], AbstractAsyncContextManager[None]]
+
 
 class OverlayFeed:
-    def __init__(self, network: NodeNetworking, *, retry_s: float = RETRY_INTERVAL_S) -> None:
+    def __init__(
+        self,
+        network: NodeNetworking,
+        switch_domains: SwitchDomains = lambda _: nullcontext(),
+        *,
+        retry_s: float = RETRY_INTERVAL_S,
+    ) -> None:
         self._network = network
+        self._switch_domains = switch_domains
         self._retry_s = retry_s
         self._desired = NodeNetworks()
         self._lock = asyncio.Lock()
@@ -32,7 +44,7 @@ class OverlayFeed:
 
     async def apply(self, networks: NodeNetworks) -> None:
         """Apply `networks` to this node. Failures are logged, and retried by `run`."""
-        async with self._lock:
+        async with self._lock, self._switch_domains(networks.domains):
             self._desired = networks
             await self._apply_desired(force=False)
 
@@ -63,6 +75,7 @@ def make_topology(networks: NodeNetworks) -> Topology:
         vtep=networks.vtep,
         port=networks.data_path_port,
         networks=networks.networks,
+        routes=networks.routes,
         mesh=tuple(
             MeshPort(
                 port.protocol,

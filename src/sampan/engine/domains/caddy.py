@@ -3,6 +3,7 @@
     <data-root>/domains/caddy/    its working directory, by which the next daemon finds it
         Caddyfile  own/           written by the engine; own/ has copies of custom certificates
         ways/  waiting.sock       the replicas (upstreams.py), and where requests wait (dispatch.py)
+        entry.sock                challenges and health checks of a swarm (entry_server.py)
         reloading                 exists while a reload is prepared (reloads.py)
         account.new/              exists while an ACME account is created (accounts.py)
         storage/                  Caddy's: certificates, accounts and its own CA

@@ -18,14 +18,14 @@ would use, so that the whole snippet runs first.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
 from sampan.engine.domains.routes import derive_pool_key
 from sampan.engine.domains.settings import INTERNAL_CA, DomainSettings
 from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute, Sites
-from sampan.engine.domains.targets import derive_first_slot
+from sampan.engine.domains.targets import derive_first_slot, derive_mesh_slot
 from sampan.engine.domains.upstreams import (
     ALL_DIR,
     CLOSED_FILE,
@@ -36,11 +36,14 @@ from sampan.engine.domains.upstreams import (
     RELOADING_LINK,
     WAITING_SOCKET,
 )
+from sampan.wire.extensions.swarm_sites import HEALTH_PATH
 
 HOME = "/proc/self/cwd"  # Caddy's directory: its user can't traverse the data root
 ADMIN = f"unix/{HOME}/run/admin.sock"
 STORAGE = "storage"
 CERTIFICATE_LOG = "run/certificates.log"
+ENTRY_SOCKET = "entry.sock"
+CHALLENGE_PATH = "/.well-known/acme-challenge/"
 
 _CLIENT_LOG_FIELDS = (
     *("request>remote_ip", "request>remote_port", "request>client_ip", "request>proto"),
@@ -138,6 +141,19 @@ respond "No site has this name." 421
 _UNAVAILABLE_BODY = '"This site is not available at the moment."'
 _ERROR_PAGE = f"""@sampan_failed vars {{http.error.status_code}} 502
 respond @sampan_failed {_UNAVAILABLE_BODY} 502"""
+# An entry node's port 80. Caddy answers its own challenges before any of these directives.
+_ENTRY_DIRECTIVES = f"""@sampan_entry path {CHALLENGE_PATH}* {HEALTH_PATH}
+handle @sampan_entry {{
+reverse_proxy unix/{HOME}/{ENTRY_SOCKET}
+}}
+handle {{
+redir https://{{host}}{{uri}} 308
+}}
+handle_errors {{
+respond "the engine is not running" 503
+}}"""
+# Long enough for several SYN retransmissions, each of which can reach another task.
+_MESH_OPTIONS = "keepalive off\ndial_timeout 20s"
 
 
 class CaddyProgram(Struct, frozen=True):
@@ -162,11 +178,13 @@ class CaddyProgram(Struct, frozen=True):
         return self.version >= (2, 9)
 
 
-def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgram) -> str:
+def render_caddyfile(
+    sites: Sites, settings: DomainSettings, program: CaddyProgram, swarm_names: Collection[str] = ()
+) -> str:
     """Return the Caddyfile: global options, the sites, and a 421 response for unknown hosts.
 
     That response is omitted if every site has a `bind`. `settings.acme_root` must be a path in
-    Caddy's directory.
+    Caddy's directory. `swarm_names` are the domains of an entry node, served yet or not.
     """
     options = {
         "email": settings.email,
@@ -186,6 +204,11 @@ def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgr
     snippets = [site.files.snippet if site.files else "" for site in sites.values()]
     if not all(_has_directive(snippet, "bind") for snippet in snippets):
         lines.append(_CATCH_ALL_SITE)  # only where a site listens on all addresses anyway
+    if swarm_names:
+        lines += ["http:// {", _ENTRY_DIRECTIVES, "}"]
+    # For a site's domain, Caddy's own redirect to HTTPS would take precedence over that block.
+    if addresses := [f"http://{name}" for name in sites if name in swarm_names]:
+        lines += [f"{', '.join(addresses)} {{", _ENTRY_DIRECTIVES, "}"]
     return "\n".join(lines) + "\n"
 
 
@@ -200,7 +223,7 @@ def _render_site(
 ) -> list[str]:
     """Return the body of a site block: snippet, log, TLS, error pages, and redirect or routes.
 
-    A site without `files` answers only 503. A `.localhost` site admits only loopback clients. The
+    A disabled site answers only 503. A `.localhost` site admits only loopback clients. The
     snippet's own `log` or `handle_errors` replaces the default.
     """
     files = site.files or SiteFiles()
@@ -211,9 +234,11 @@ def _render_site(
         lines.append(f"tls {HOME}/{files.certificate} {HOME}/{files.certificate}")
     elif settings.is_internal(name):
         lines.append("tls internal")
-    if site.files is None:  # fail closed: the snippet may have restricted access
+    elif site.is_swarm:
+        lines += _render_http_challenge_issuer(settings)
+    if site.is_disabled:  # fail closed: the snippet may have restricted access
         return [*lines, f"respond {_UNAVAILABLE_BODY} 503"]
-    pages = [_ERROR_PAGE]
+    pages = [*_render_outdated_page(name, site), _ERROR_PAGE]
     if f".{name}".endswith(".localhost"):
         lines.append(_LOCAL_ONLY_AUTH)
         pages.append(_LOCAL_ONLY_PAGE)
@@ -222,6 +247,36 @@ def _render_site(
     if site.redirect:
         return [*lines, f"redir https://{site.redirect}{{uri}} 308"]
     return [*lines, *_render_routes(name, site, settings, program)]
+
+
+def _render_http_challenge_issuer(settings: DomainSettings) -> list[str]:
+    """Return a `tls` directive without TLS-ALPN, whose challenges no other node can forward."""
+    lines = ["tls {", "issuer acme {", f"dir {settings.acme}", "disable_tlsalpn_challenge"]
+    if settings.email:
+        lines.append(f"email {settings.email}")
+    if settings.acme_root:
+        lines.append(f"trusted_roots {HOME}/{settings.acme_root}")
+    return [*lines, "}", "}"]
+
+
+def _render_outdated_page(name: str, site: DomainSite) -> list[str]:
+    """Return a swarm site's 503 page for a pool that a new access control has removed."""
+    if not (site.is_swarm and site.routes):
+        return []
+    pool_key = "{sampan_way}" if site.routes[-1].path else _derive_key(name, site, site.routes[0])
+    return [
+        *("@sampan_outdated {", "vars {http.error.status_code} 502"),
+        *("not file {", f"root {POOLS_DIR}/{pool_key}", f"try_files /{ALL_DIR}/", "}", "}"),
+        f"respond @sampan_outdated {_UNAVAILABLE_BODY} 503",
+    ]
+
+
+def _derive_key(name: str, site: DomainSite, route: SiteRoute) -> str:
+    return derive_pool_key(site.project, name + route.path, is_protected=route.login is not None)
+
+
+def _derive_slot(location: str, site: DomainSite) -> str:
+    return derive_mesh_slot(location) if site.is_swarm else derive_first_slot(location)
 
 
 def _render_routes(
@@ -233,19 +288,15 @@ def _render_routes(
     unpooled proxies again, and the failing fallback.
     """
     lines = []
-    keys = {
-        route: derive_pool_key(
-            site.project, name + route.path, is_protected=route.login is not None
-        )
-        for route in site.routes
-    }
+    keys = {route: _derive_key(name, site, route) for route in site.routes}
+    unpooled_options = _MESH_OPTIONS if site.is_swarm else "keepalive off"
     pool_key = "{sampan_way}"
     slot = "{sampan_slot}"
     if [route.path for route in site.routes] == [""]:
         pool_key = keys[site.routes[0]]
-        slot = derive_first_slot(name)
+        slot = _derive_slot(name, site)
     else:
-        lines += _render_paths(name, keys, site.files.snippet if site.files else "")
+        lines += _render_paths(name, keys, site)
     for number, route in enumerate(site.routes):
         if route.login is not None:
             matcher = "*" if pool_key == keys[route] else f"@sampan_login{number}"
@@ -264,7 +315,7 @@ def _render_routes(
         lines += _render_replica_matcher(matcher, pool_key, slot, conditions)
         options = _render_proxy_options(protocol, settings, program)
         unpooled += _render_proxy(
-            matcher, options, _render_transport(name, protocol, "keepalive off")
+            matcher, options, _render_transport(name, protocol, unpooled_options)
         )
         if any(route.keepalive for route in routes):
             matcher += "_pooled"
@@ -291,7 +342,7 @@ def _has_directive(snippet: str, directive: str) -> bool:
     return bool(re.search(rf"(?m)^\s*{directive}(\s|$)", snippet))
 
 
-def _render_paths(name: str, keys: Mapping[SiteRoute, str], snippet: str) -> list[str]:
+def _render_paths(name: str, keys: Mapping[SiteRoute, str], site: DomainSite) -> list[str]:
     """Select the upstream pool by the original path, so that no rewrite bypasses a login.
 
     The longest path wins. With a login, an ambiguous path gets 400. A path without a route gets
@@ -302,14 +353,14 @@ def _render_paths(name: str, keys: Mapping[SiteRoute, str], snippet: str) -> lis
         lines.append(f"~{_AMBIGUOUS_PATH} ambiguous none")
     default = "unknown none"
     for route in sorted(keys, key=lambda route: len(route.path), reverse=True):
-        outputs = f"{keys[route]} {derive_first_slot(name + route.path)}"
+        outputs = f"{keys[route]} {_derive_slot(name + route.path, site)}"
         if route.path:
             lines.append(f"~{_render_pattern(route)} {outputs}")
         else:
             default = outputs
     lines += [f"default {default}", "}"]
     lines += ["@sampan_ambiguous vars {sampan_way} ambiguous", "respond @sampan_ambiguous 400"]
-    if not _has_directive(snippet, "(reverse_proxy|php_fastcgi)"):
+    if not _has_directive(site.files.snippet if site.files else "", "(reverse_proxy|php_fastcgi)"):
         lines += ["@sampan_unknown vars {sampan_way} unknown", "respond @sampan_unknown 404"]
     return lines
 

@@ -12,6 +12,7 @@ from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.linux.net.nftwin import NftTwin
 from sampan.network.ports.ruleset import IPV4, render_removal
+from sampan.wire.extensions.swarm_sites import MESH_PORT
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +44,7 @@ class ConntrackTimeoutRule:
         self._is_enabled = enabled
         commands = render_removal(IPV4, self._table)
         if enabled:
-            commands += _TABLE_TEMPLATE.format(table=self._table, first=SLOTS[0], last=SLOTS[-1])
+            commands += _TABLE_TEMPLATE.format(table=self._table, first=SLOTS[0], last=MESH_PORT)
         try:
             with NftTwin() as nft:
                 nft.run(commands)

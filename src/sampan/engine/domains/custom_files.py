@@ -215,7 +215,11 @@ class CustomDomainFiles:
         The path is relative, and an existing copy is reused. Raises InvalidArgument if a file is
         unreadable or not text.
         """
-        content = "\n".join(map(_read_text, paths)).encode()
+        return self.store_pem("\n".join(map(_read_text, paths)))
+
+    def store_pem(self, text: str) -> str:
+        """Ensure that `own/HASH.pem` in Caddy's directory has this text; return that path."""
+        content = text.encode()
         name = f"own/{hashlib.sha256(content).hexdigest()[:32]}.pem"
         if not (self._caddy_directory / name).exists():
             write_atomic(self._caddy_directory / name, content, mode=0o644)

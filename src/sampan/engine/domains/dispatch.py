@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 _FAST_POLL_INTERVAL_S = 0.1  # poll interval while a request waits or a replica is starting
 _RETRY_POLL_INTERVAL_S = 1.0  # while a replica doesn't serve
 _IDLE_POLL_INTERVAL_S = 30.0
-_WITHDRAW_GRACE_S = 0.3  # grace period for requests just routed to a departing replica
+WITHDRAW_GRACE_S = 0.3  # grace period for requests just routed to a departing replica
 _MAX_WAITING_REQUESTS = 500  # each uses a file descriptor; Caddy retries the others
 _CHUNK_BYTES = 1 << 16
 _RESPONSE = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"
@@ -54,6 +54,7 @@ class UpstreamDispatcher(ContainerOperation, kw_only=True):
     """Maintains the upstream pools in `directory`, Caddy's directory."""
 
     directory: Path
+    swarm_pools: Mapping[str, UpstreamPool] | None = None  # None unless this is an entry node
     _upstreams: dict[str, UpstreamPool] = field(default_factory=dict)
     _listeners: set[_Listener] = field(default_factory=set)
     _stopping: dict[int, float] = field(default_factory=dict)  # withdrawal time, by PID
@@ -109,7 +110,7 @@ class UpstreamDispatcher(ContainerOperation, kw_only=True):
         await self.refresh()
         self.wake()
         if was_serving:
-            await asyncio.sleep(_WITHDRAW_GRACE_S)
+            await asyncio.sleep(WITHDRAW_GRACE_S)
 
     async def refresh(self) -> None:
         """Write the current upstream pools, and wake waiting requests.
@@ -137,15 +138,16 @@ class UpstreamDispatcher(ContainerOperation, kw_only=True):
         sites = await self.workers.run(self._collect_replicas, containers, set(self._stopping))
         now_ns = gotime.now_ns()
         pools = {key: choose_pool(replicas, now_ns) for key, replicas in sites.items()}
+        pools |= self.swarm_pools or {}
         if pools != self._upstreams:
             await self.workers.run(self._write_pools, pools)
         self._upstreams = pools
-        intervals_s = [_choose_poll_interval_s(pools[key], sites[key], now_ns) for key in pools]
+        intervals_s = [_choose_poll_interval_s(pools[key], sites[key], now_ns) for key in sites]
         self._poll_interval_s = min(intervals_s, default=_IDLE_POLL_INTERVAL_S)
-        if not pools:
+        if not pools and not (self._server and self.swarm_pools is not None):
             self._stop_listening()
         elif self._server is None:
-            sock = await self.workers.run(_bind, self.directory)
+            sock = await self.workers.run(bind_caddy_socket, self.directory, WAITING_SOCKET)
             self._server = await asyncio.start_unix_server(self._handle_subrequest, sock=sock)
 
     def _collect_replicas(
@@ -289,17 +291,17 @@ def _choose_poll_interval_s(
     )
 
 
-def _bind(directory: Path) -> socket.socket:
-    """Bind the socket for Caddy's subrequests, replacing an old one; only `nobody` can use it.
+def bind_caddy_socket(directory: Path, name: str) -> socket.socket:
+    """Bind a socket for Caddy's subrequests, replacing an old one; only `nobody` can use it.
 
     Works even if the path is too long for an address. Blocks.
     """
-    path = directory / WAITING_SOCKET
+    path = directory / name
     path.unlink(missing_ok=True)
     sock = socket.socket(socket.AF_UNIX)
     dir_fd = os.open(directory, os.O_PATH | os.O_CLOEXEC)
     try:
-        sock.bind(f"/proc/self/fd/{dir_fd}/{WAITING_SOCKET}")
+        sock.bind(f"/proc/self/fd/{dir_fd}/{name}")
         path.chmod(0o600)
         os.chown(path, NOBODY, NOBODY)
     except OSError:

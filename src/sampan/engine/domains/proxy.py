@@ -50,6 +50,13 @@ from sampan.engine.domains.routes import group_by_domain, list_routes
 from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.sites import ContainersByDomain, DomainSite, SiteFiles, Sites, plan_sites
 from sampan.engine.domains.snippet_checks import explain_bypassed_restriction
+from sampan.engine.domains.swarm_sites import (
+    SwarmDomains,
+    check_local_logins,
+    plan_swarm_sites,
+    read_swarm_certificate,
+    read_swarm_files,
+)
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.wire.extensions.domain_names import is_valid_punycode
@@ -57,6 +64,7 @@ from sampan.wire.extensions.domain_names import is_valid_punycode
 _ERROR_LOCATION = re.compile(
     rf"(?:,? at )?{HOME}/{CANDIDATE_FILE}:(\d+)(?: - Error during parsing)?(?::? )?"
 )
+_NO_SWARM = SwarmDomains()
 _UNSERVED_SUMMARY = "can't be served"
 _BYPASSED_SUMMARY = "has an access restriction that doesn't work"
 _ERROR_PREFIX = "adapting config using caddyfile: "
@@ -90,6 +98,7 @@ class _ReconcileInputs(Struct, frozen=True):
     settings: DomainSettings
     program: CaddyProgram
     custom_files: CustomDomainFiles
+    swarm: SwarmDomains
     validate_all: bool = False
 
 
@@ -117,8 +126,18 @@ class DomainProxy:
         self.pid = 0
         self._rejections: dict[tuple[str, str], str] = {}  # by program and a site's configuration
 
+    @property
+    def served_sites(self) -> Sites:
+        """The sites that Caddy has last accepted."""
+        return self._served.sites
+
     def apply(
-        self, containers: Sequence[Container], settings: DomainSettings, *, force: bool
+        self,
+        containers: Sequence[Container],
+        settings: DomainSettings,
+        swarm: SwarmDomains = _NO_SWARM,
+        *,
+        force: bool,
     ) -> None:
         """Start, reload or stop Caddy as needed; `force` reloads even without a change.
 
@@ -132,10 +151,11 @@ class DomainProxy:
         if self.protected_paths != stored:
             write_protected_paths(self._protected_file, self.protected_paths)
         by_domain = group_by_domain(containers)
-        self.sites = plan_sites(self.sites, by_domain, self.protected_paths)
+        swarm_sites = plan_swarm_sites(self.sites, swarm, by_domain)
+        self.sites = plan_sites(self.sites, by_domain, self.protected_paths) | swarm_sites
         self.is_waiting = False
         self.problems = {}
-        if not self.sites:
+        if not self.sites and not swarm.sites:
             self.stop()
             self._file.unlink(missing_ok=True)
             self._served = _ServedConfig()
@@ -148,7 +168,7 @@ class DomainProxy:
         root = settings.acme_root and custom_files.copy_pem(Path(settings.acme_root))
         self.program = self.caddy.inspect_program()
         inputs = _ReconcileInputs(
-            by_domain, replace(settings, acme_root=root), self.program, custom_files
+            by_domain, replace(settings, acme_root=root), self.program, custom_files, swarm
         )
         if force:
             self._rejections.clear()
@@ -161,7 +181,9 @@ class DomainProxy:
         in_use = [site.files for site in self.sites.values() if site.files]
         custom_files.prune_copies({root, *(files.certificate for files in in_use)})
         mentions = [settings.acme_root, *(files.snippet for files in in_use)]
-        self.unused_files = custom_files.list_unused(by_domain, "\n".join(mentions))
+        self.unused_files = custom_files.list_unused(
+            {*by_domain, *swarm.sites}, "\n".join(mentions)
+        )
 
     def release(self, location: str, containers: Sequence[Container]) -> None:
         """Remove the stored login of a domain path, without reloading Caddy.
@@ -284,6 +306,8 @@ class DomainProxy:
             return None
         served = self._served.sites.get(name)
         last_files = served.files if served else None
+        if self.sites[name].is_swarm:
+            return self._choose_swarm_site(name, inputs, last_files)
         names = _list_container_names(inputs.by_domain[name])
         containers = {container for container in names if container not in inputs.by_domain}
         try:
@@ -298,11 +322,7 @@ class DomainProxy:
             )
             wants_snippet = bool(files.snippet)
             if not reason:
-                has_login = any(route.login is not None for route in site.routes)
-                if bypass := explain_bypassed_restriction(files.snippet, has_login=has_login):
-                    self.problems[name] = DomainSiteProblem(
-                        f"{files.snippet_path}, {bypass}", _BYPASSED_SUMMARY
-                    )
+                self._record_bypass(name, site, files)
                 return site
         if last_files and (last_files.snippet or not wants_snippet):
             site = replace(self.sites[name], files=last_files)
@@ -311,6 +331,41 @@ class DomainProxy:
                     f"{reason}; the last valid files remain in use"
                 )
                 return site
+        return self._disable_site(name, reason, inputs)
+
+    def _choose_swarm_site(
+        self, name: str, inputs: _ReconcileInputs, last_files: SiteFiles | None
+    ) -> DomainSite | None:
+        """Return a swarm's site with its current files, or else disabled.
+
+        The last valid files are no fallback: other nodes may already enforce the new ones.
+        """
+        desired = inputs.swarm.sites[name]
+        try:
+            check_local_logins(name, desired, inputs.by_domain.get(name, ()), self.protected_paths)
+            files = read_swarm_files(name, desired, inputs.custom_files)
+        except InvalidArgument as error:
+            reason = error.message
+        else:
+            site = replace(self.sites[name], files=files, is_closed=False)
+            is_new = files not in {last_files, SiteFiles()}
+            if not (reason := self._validate_site(name, site, inputs, is_new=is_new)):
+                self._record_bypass(name, site, files)
+                return site
+        disabled = self._disable_site(name, reason, inputs)
+        certificate = read_swarm_certificate(desired, inputs.custom_files)
+        closed = replace(self.sites[name], files=certificate, is_closed=True)
+        return disabled if self._validate_site(name, closed, inputs) else closed
+
+    def _record_bypass(self, name: str, site: DomainSite, files: SiteFiles) -> None:
+        """Record a problem if the site's snippet defeats an access control."""
+        has_login = any(route.login is not None for route in site.routes)
+        if bypass := explain_bypassed_restriction(files.snippet, has_login=has_login):
+            detail = f"{files.snippet_path}, {bypass}"
+            self.problems[name] = DomainSiteProblem(detail, _BYPASSED_SUMMARY)
+
+    def _disable_site(self, name: str, reason: str, inputs: _ReconcileInputs) -> DomainSite | None:
+        """Record the problem; return the site that answers 503, or None if Caddy rejects it."""
         site = replace(self.sites[name], files=None)
         if rejection := self._validate_site(name, site, inputs):
             self.problems[name] = DomainSiteProblem(rejection, _UNSERVED_SUMMARY)
@@ -339,7 +394,7 @@ class DomainProxy:
 def _render(sites: Sites, backing_off: set[str], inputs: _ReconcileInputs) -> str:
     """Return the Caddyfile without the sites that are backing off."""
     active = {name: site for name, site in sites.items() if name not in backing_off}
-    return render_caddyfile(active, inputs.settings, inputs.program)
+    return render_caddyfile(active, inputs.settings, inputs.program, inputs.swarm.sites)
 
 
 def _list_container_names(containers: Sequence[Container]) -> set[str]:

@@ -20,14 +20,21 @@ from sampan.engine.domains.dispatch import UpstreamDispatcher
 from sampan.engine.domains.proxy import DomainProxy, DomainSiteProblem
 from sampan.engine.domains.routes import group_by_domain, list_routes
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import ContainersByDomain, plan_site
+from sampan.engine.domains.sites import ContainersByDomain, Sites, plan_site
+from sampan.engine.domains.swarm_sites import (
+    SwarmDomains,
+    has_current_restrictions,
+    plan_swarm_pools,
+)
 from sampan.engine.domains.targets import WEB_PORTS, gains_login
-from sampan.engine.domains.views import DomainView, TlsProbe, describe_site
+from sampan.engine.domains.views import TlsProbe, describe_site
 from sampan.engine.findings import ProblemFinding
 from sampan.errors import SampanError, SystemFailed, Unavailable
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.linux import libc
+from sampan.wire.extensions.domain_views import DomainView
+from sampan.wire.extensions.swarm_sites import EntryReport, SiteReport
 
 log = logging.getLogger(__name__)
 
@@ -49,12 +56,19 @@ class Domains(ContainerOperation, kw_only=True):
     proxy: DomainProxy
     dispatch: UpstreamDispatcher
     settings: DomainSettings
+    has_live_restore: bool = True  # the routing mesh outlives the daemon
+    _swarm: SwarmDomains = field(default_factory=SwarmDomains)
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
     _has_applied: asyncio.Event = field(default_factory=asyncio.Event)
     _tls_probe: TlsProbe = field(default_factory=TlsProbe)
     _apply_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _failure: str = ""  # why Caddy doesn't serve the desired sites
+    failure: str = ""  # why Caddy doesn't serve the desired sites
+    # The proxy's sites and problems, which are incomplete while a reconciliation is in progress.
+    _applied: tuple[Sites, Mapping[str, DomainSiteProblem]] = field(
+        default_factory=lambda: ({}, {})
+    )
     _is_forced: bool = False
+    _has_swarm_error: bool = False
     # By subject: whether a problem is open.
     _reported: dict[str, bool] = field(default_factory=dict)
 
@@ -65,17 +79,55 @@ class Domains(ContainerOperation, kw_only=True):
     def reconfigure(self, settings: DomainSettings) -> None:
         """Apply new settings; if a problem is open, force a reload, which retries certificates."""
         self.settings = settings
-        self._is_forced = any(self._reported.values())
+        self._is_forced = any(self._reported.values()) or self._has_swarm_error
         self.wake()
 
+    def set_swarm(self, swarm: SwarmDomains) -> None:
+        """Serve these domains of swarm services from the next refresh and reconciliation on."""
+        self._swarm = swarm
+        self._update_swarm_pools()
+        self.wake()
+
+    def _update_swarm_pools(self) -> None:
+        """Set the swarm's pools, without the sites whose access controls Caddy failed to load."""
+        sites = dict(self._swarm.sites)
+        for name, served in self.proxy.served_sites.items() if self.failure else ():
+            if name in sites and not has_current_restrictions(served, sites[name]):
+                del sites[name]
+        pools = plan_swarm_pools(sites) if self._swarm.sites else None
+        if pools != self.dispatch.swarm_pools:
+            self.dispatch.swarm_pools = pools
+            self.dispatch.wake()
+
+    async def report_swarm_sites(self) -> EntryReport:
+        """Return the swarm's sites as last reconciled, with their current certificates."""
+        await self._has_applied.wait()
+        sites, problems = self._applied
+        reports = await self.workers.run(self._report_sites, sites, problems)
+        return EntryReport(failure=self.failure, sites=reports)
+
+    def _report_sites(
+        self, sites: Sites, problems: Mapping[str, DomainSiteProblem]
+    ) -> dict[str, SiteReport]:
+        reader = CertificateReader(self.proxy.caddy.directory, self.settings)
+        reports = {}
+        for name in sites.keys() & self._swarm.sites.keys():
+            site = replace(sites[name], routes=())
+            error = problems.get(name, DomainSiteProblem("")).detail
+            (row,) = describe_site(name, site, (), reader.describe(name, site), error)
+            reports[name] = SiteReport(
+                issuer=row.Issuer, expires=row.Expires, error=row.Error, files=tuple(row.Files)
+            )
+        return reports
+
     async def run(self) -> None:
-        """Reconcile until cancelled; then stop Caddy unless a container with a domain runs."""
+        """Reconcile until cancelled; then stop Caddy unless it still has something to serve."""
         try:
             while True:
                 async with self._apply_lock:
                     await self._apply()
                     await self._check_sites()
-                interval_s = RETRY_INTERVAL_S if self._failure else RECONCILE_INTERVAL_S
+                interval_s = RETRY_INTERVAL_S if self.failure else RECONCILE_INTERVAL_S
                 with self._watching_caddy(), suppress(TimeoutError):
                     async with asyncio.timeout(
                         _ORDER_POLL_INTERVAL_S if self.proxy.is_waiting else interval_s
@@ -84,7 +136,8 @@ class Domains(ContainerOperation, kw_only=True):
                 await asyncio.sleep(_DEBOUNCE_S)
         finally:
             running = [container for container in self.registry.list_all() if container.state.pid]
-            if not any(map(list_routes, running)):
+            is_entry = self.has_live_restore and self._swarm.sites
+            if not is_entry and not any(map(list_routes, running)):
                 await self.workers.run(self.proxy.stop)
 
     async def describe(self) -> list[DomainView]:
@@ -147,8 +200,8 @@ class Domains(ContainerOperation, kw_only=True):
         self.background.spawn(wake_after_update(), what="the login of a successor")
         async with self._apply_lock:
             await self._apply()
-            if self._failure and self.proxy.pid:
-                raise Unavailable(f"Caddy hasn't loaded the new login: {self._failure}")
+            if self.failure and self.proxy.pid:
+                raise Unavailable(f"Caddy hasn't loaded the new login: {self.failure}")
 
     async def list_unused_file_problems(self) -> list[ProblemFinding]:
         """Return a problem for each unused file, which may be meant to restrict access.
@@ -176,20 +229,28 @@ class Domains(ContainerOperation, kw_only=True):
         await self.dispatch.refresh()
         containers = self.registry.list_all()
         try:
-            await self.workers.run(self.proxy.apply, containers, self.settings, force=force)
+            await self.workers.run(
+                self.proxy.apply, containers, self.settings, self._swarm, force=force
+            )
         except OSError as error:
             failure = SystemFailed(error).message
         except SampanError as error:
             failure = self._explain_port_conflict() or "; ".join(
                 filter(None, (error.message, error.hint))
             )
-        if failure and failure != self._failure:
+        if failure and failure != self.failure:
             log.warning(fields("caddy.failed", reason=failure))
-        self._failure = failure
+        self.failure = failure
+        self._applied = self.proxy.sites, self.proxy.problems
+        self._update_swarm_pools()
         self._has_applied.set()
         summary = "refuses a change" if self.proxy.pid else "doesn't run"
-        self._update_problem(_PROXY_SUBJECT, failure, summary, "works again")
-        for name in before - self.proxy.sites.keys():
+        local = {name for name, site in self.proxy.sites.items() if not site.is_swarm}
+        if self._swarm.sites and not local:  # the failure is reported for the entry node
+            self._update_problem(_PROXY_SUBJECT, "", "", "is no longer used by containers")
+        else:
+            self._update_problem(_PROXY_SUBJECT, failure, summary, "works again")
+        for name in before - local:
             for kind in ("certificate", "domain"):
                 self._update_problem(f"{kind} {name}", "", "", "is no longer used")
 
@@ -207,7 +268,11 @@ class Domains(ContainerOperation, kw_only=True):
     async def _check_sites(self) -> dict[str, CertificateState]:
         """Return the sites' certificates, and open or close their certificate and file problems."""
         certificates = await self.workers.run(self._read_certificates)
+        self._has_swarm_error = False
         for name, state in certificates.items():
+            if self.proxy.sites[name].is_swarm:  # `report_swarm_sites` has its errors
+                self._has_swarm_error |= bool(state.error or name in self.proxy.problems)
+                continue
             summary = "failed to renew" if state.expires else "can't be obtained"
             self._update_problem(f"certificate {name}", state.error, summary, "is valid")
             problem = self.proxy.problems.get(name, DomainSiteProblem(""))
@@ -231,7 +296,10 @@ class Domains(ContainerOperation, kw_only=True):
             site = self.proxy.sites.get(name) or plan_site(
                 name, members, None, self.proxy.protected_paths
             )
-            error = self._failure or self.proxy.problems.get(name, DomainSiteProblem("")).detail
+            error = self.failure or self.proxy.problems.get(name, DomainSiteProblem("")).detail
+            if site.is_swarm:
+                site = plan_site(name, members, None, ())
+                error = "a swarm service has taken over this domain: remove the container"
             rows += describe_site(
                 name, site, members, certificates.get(name, CertificateState()), error
             )

@@ -7,6 +7,7 @@ from ipaddress import ip_network
 from msgspec import Struct
 
 from sampan.errors import InvalidArgument
+from sampan.wire.extensions.domain_names import is_internal_domain
 
 INTERNAL_CA = "internal"
 # Set explicitly, or Caddy would try a second CA, whose error hides that of the first CA.
@@ -43,8 +44,7 @@ class DomainSettings(Struct, frozen=True):
 
         It does with `acme=internal`, and for .localhost, .internal, .local and .home.arpa.
         """
-        private = (".localhost", ".internal", ".local", ".home.arpa")
-        return self.acme == INTERNAL_CA or f".{name}".endswith(private)
+        return self.acme == INTERNAL_CA or is_internal_domain(name)
 
 
 def parse_settings(setting: Mapping[str, str], directory: str = "") -> DomainSettings:

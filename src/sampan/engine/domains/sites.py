@@ -39,13 +39,20 @@ class SiteRoute(Struct, frozen=True):
 class DomainSite(Struct, frozen=True):
     """A domain with its routes, the shortest first, or else the domain to which it redirects.
 
-    `files` is None while the site is disabled because its files are unusable.
+    `files` is None while the site is disabled because its files are unusable. A disabled
+    swarm site that keeps its custom certificate has `is_closed` instead.
     """
 
     files: SiteFiles | None = SiteFiles()
     project: str = ""
     routes: tuple[SiteRoute, ...] = ()
     redirect: str = ""
+    is_swarm: bool = False
+    is_closed: bool = False
+
+    @property
+    def is_disabled(self) -> bool:
+        return self.files is None or self.is_closed
 
 
 Sites = Mapping[str, DomainSite]  # by name

@@ -46,6 +46,7 @@ from sampan.wire.extensions.labels import (
     find_misplaced_access_label,
     read_labels,
 )
+from sampan.wire.extensions.swarm_sites import MESH_PORT
 
 WEB_PORTS = (80, 443)
 SLOTS = range(920, 984)  # unassigned, except for a few on 127.0.0.1
@@ -66,6 +67,11 @@ def list_domains(container: Container) -> dict[str, int]:
 def derive_first_slot(location: str) -> str:
     """Return the `HOST:PORT` that the sole replica of a domain with its path usually has."""
     return f"{derive_address(location)}:{SLOTS[0]}"
+
+
+def derive_mesh_slot(location: str) -> str:
+    """Return the `HOST:PORT` that leads to the swarm's tasks of a domain with its path."""
+    return f"{derive_address(location)}:{MESH_PORT}"
 
 
 def list_shown_ports(container: Container) -> tuple[PublishedPort, ...]:

@@ -6,7 +6,6 @@ import time
 from collections.abc import Sequence
 from operator import attrgetter
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
@@ -17,6 +16,7 @@ from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute
 from sampan.engine.domains.targets import find_upstream
 from sampan.wire.extensions.domain_names import PROTOCOLS
 from sampan.wire.extensions.domain_routes import DomainRoute
+from sampan.wire.extensions.domain_views import DomainTarget, DomainView
 from sampan.wire.extensions.labels import DOMAIN_PROTOCOL
 
 _HANDSHAKE_TIMEOUT_S = 1.0
@@ -24,31 +24,6 @@ _RETRY_INTERVAL_S = 60.0  # between probes of an unresponsive container
 
 _ProbeKey = tuple[str, int, int]  # a container's ID and start time, and the port
 _Member = tuple[Container, DomainRoute]
-
-
-class DomainTarget(Struct, frozen=True):
-    Container: str
-    Port: int
-
-
-class DomainView(Struct, frozen=True):
-    """One row of `GET /sampan/domains`. `Targets` are the running containers.
-
-    `Issuer` and `Expires` (RFC 3339) are "" without a certificate, and `Error` is "" without an
-    error. `Files` are the administrator's files that apply; a file of no domain has a row without
-    `Name`. `Notice` is the same in all rows: what the installed Caddy can't do.
-    """
-
-    Name: str
-    Targets: list[DomainTarget] = []
-    Issuer: str = ""
-    Expires: str = ""
-    Error: str = ""
-    Files: list[str] = []
-    Path: str = ""
-    Redirect: str = ""
-    Login: bool = False
-    Notice: str = ""
 
 
 def describe_site(

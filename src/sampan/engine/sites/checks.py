@@ -15,11 +15,12 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from sampan.engine.containers.record import Container
-from sampan.engine.domains.routes import DomainRoute, list_routes
+from sampan.engine.domains.routes import list_routes
 from sampan.engine.domains.targets import WEB_PORTS, find_upstream
 from sampan.lib.concurrency.workers import Workers
 from sampan.linux.namespaces import enter_netns_at
 from sampan.network.model import HOST
+from sampan.wire.extensions.domain_routes import DomainRoute
 from sampan.wire.extensions.labels import DOMAIN_CHECK
 
 RESPONSE_TIMEOUT_S = 10.0

@@ -12,7 +12,7 @@ from collections.abc import Collection, Container, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from sampan.network.overlay.model import OverlayPeer, OverlayState, Topology
+from sampan.network.overlay.model import MeshRoute, OverlayPeer, OverlayState, Topology
 
 MAX_MISSED_PROBES = 5  # consecutive unanswered probes
 INITIAL_GRACE_PROBES = 15  # additional probes for a node that has never replied
@@ -82,6 +82,7 @@ def exclude_nodes(topology: Topology, unreachable: Collection[str]) -> Topology:
             replace(port, backends=_drop_addresses(port.backends, ingress))
             for port in topology.mesh
         ),
+        routes=tuple(_drop_backends(route, ingress) for route in topology.routes),
     )
 
 
@@ -101,6 +102,11 @@ def _drop_tasks(state: OverlayState, lost: set[str]) -> OverlayState:
         ),
         tasks=tuple(task for task in state.tasks if task.address not in lost),
     )
+
+
+def _drop_backends(route: MeshRoute, lost: set[str]) -> MeshRoute:
+    backends = tuple((address, port) for address, port in route.backends if address not in lost)
+    return replace(route, backends=backends)
 
 
 def _drop_addresses(addresses: Iterable[str], lost: set[str]) -> tuple[str, ...]:

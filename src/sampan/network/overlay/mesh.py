@@ -9,6 +9,9 @@ ingress network (the node's swarm-assigned address) and one in docker_gwbridge. 
 reserved, refused and translated as for any container, and the ingress subnet stays out of the
 host's routes. A port that is unavailable on this node is reported and retried; the others work.
 
+A route is such a port on one loopback address of the host, through which Caddy reaches the tasks
+of a domain.
+
 The daemon proxies IPv6 clients, and all clients of PROXY protocol ports, to the same sandbox
 (ports/userland_proxy.py).
 
@@ -16,11 +19,11 @@ Owned by the networking thread. After a restart the sandbox is adopted with its 
 """
 
 import logging
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from ipaddress import ip_interface
 from pathlib import Path
 
-from sampan.errors import SampanError
+from sampan.errors import SampanError, Unavailable
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux import namespaces
@@ -38,8 +41,13 @@ from sampan.network.model import (
     PublishedPort,
     SandboxEndpoint,
 )
-from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, OverlayState
-from sampan.network.overlay.rules import IngressInfo, render_mesh_table
+from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, MeshRoute, OverlayState
+from sampan.network.overlay.rules import (
+    IngressInfo,
+    assign_route_ports,
+    render_mesh_table,
+    render_route_rules,
+)
 from sampan.network.overlay.vips import choose_first_backend
 from sampan.network.ports.publisher import PortPublisher
 
@@ -48,6 +56,11 @@ log = logging.getLogger(__name__)
 INGRESS_ENDPOINT = "ingress-endpoint"
 _ANY = "0.0.0.0"
 _ANY6 = "::"
+# The sandbox's conntrack timeouts while it has routes. When an unanswered SYN has expired, its
+# retransmission gets another backend, so a lost node delays requests but fails none. Each request
+# has its own connection, and closed ones must not fill the table.
+_ROUTE_TIMEOUTS_S = {"syn_sent": 1, "time_wait": 2}
+_DEFAULT_TIMEOUT_S = 120  # the kernel's, for both
 
 
 class Mesh:
@@ -61,17 +74,25 @@ class Mesh:
         self._endpoint: SandboxEndpoint | None = None
         self._ports: tuple[MeshPort, ...] | None = None  # as last written to the rules
         self._published: dict[tuple[str, int], bool] = {}  # (protocol, number): whether relayed
+        self._routes: Mapping[int, MeshRoute] = {}  # as last written, by sandbox port
+        self._published_routes: set[PublishedPort] = set()
         self._attempted_ipv6: set[tuple[str, int]] = set()
         self._withdrawn: set[tuple[str, int]] = set()  # relays may still hold them
         self.relay_version = 0  # incremented whenever the relays' listening sockets change
         self._generation = 0
+        self.route_failure = ""  # why a route is not published
 
     @property
     def has_ports(self) -> bool:
-        return bool(self._ports)
+        return bool(self._ports or self._routes)
 
     def apply(
-        self, state: OverlayState | None, ports: tuple[MeshPort, ...], *, force: bool = False
+        self,
+        state: OverlayState | None,
+        ports: tuple[MeshPort, ...],
+        routes: tuple[MeshRoute, ...] = (),
+        *,
+        force: bool = False,
     ) -> list[str]:
         """Set up the ingress sandbox and its ports; return the failures to publish ports.
 
@@ -81,10 +102,35 @@ class Mesh:
         if state is None or not state.node_address:
             self.remove()
             return []
-        endpoint = self._ensure_sandbox(state, ports)
-        if ports != self._ports or force:
-            self._write_rules(endpoint, ports)
-        return self._publish(ports)
+        try:
+            return self._apply(state, ports, routes, force=force)
+        except (SampanError, OSError) as error:
+            self.route_failure = f"the routing mesh has failed: {error}" if routes else ""
+            raise
+
+    def _apply(
+        self,
+        state: OverlayState,
+        ports: tuple[MeshPort, ...],
+        routes: tuple[MeshRoute, ...],
+        *,
+        force: bool,
+    ) -> list[str]:
+        assigned = assign_route_ports(routes, ports)
+        route_ports = {
+            PublishedPort("tcp", number, route.host_ip, route.host_port)
+            for number, route in assigned.items()
+        }
+        endpoint = self._ensure_sandbox(state, ports, route_ports)
+        # Before the rules change, because a sandbox port may pass to another route.
+        for stale in self._published_routes - route_ports:
+            self._published_routes.remove(stale)
+            self._publisher.withdraw_address(INGRESS_SANDBOX, stale.host_ip)
+        if ports != self._ports or assigned != self._routes or force:
+            self._write_rules(endpoint, ports, assigned)
+        route_problems = self._publish_routes(route_ports)
+        self.route_failure = min(route_problems, default="")
+        return self._publish(ports) + route_problems
 
     def remove(self) -> None:
         """Destroy the ingress sandbox, if any, and record all its published ports as withdrawn."""
@@ -92,6 +138,8 @@ class Mesh:
             self._controller.destroy(INGRESS_SANDBOX)
         self._record_withdrawn(self._published.keys())
         self._endpoint = self._ports = None
+        self._routes = {}
+        self._published_routes.clear()
         self._published.clear()
         self._attempted_ipv6.clear()
 
@@ -123,7 +171,9 @@ class Mesh:
 
     # --- the sandbox ---------------------------------------------------------------------
 
-    def _ensure_sandbox(self, state: OverlayState, ports: Iterable[MeshPort]) -> SandboxEndpoint:
+    def _ensure_sandbox(
+        self, state: OverlayState, ports: Iterable[MeshPort], route_ports: set[PublishedPort]
+    ) -> SandboxEndpoint:
         """Return the ingress endpoint; recreate the sandbox if its address or network changed.
 
         First tries to adopt a previous daemon's sandbox. A new sandbox has IP forwarding enabled,
@@ -131,7 +181,7 @@ class Mesh:
         """
         address = str(ip_interface(state.node_address).ip)
         if self._endpoint is None:
-            self._endpoint = self._adopt_sandbox(state, ports)
+            self._endpoint = self._adopt_sandbox(state, ports, route_ports)
         current = self._endpoint
         if current and (current.ipv4, current.network_id) == (address, state.id):
             return current
@@ -150,7 +200,7 @@ class Mesh:
         return endpoint
 
     def _adopt_sandbox(
-        self, state: OverlayState, ports: Iterable[MeshPort]
+        self, state: OverlayState, ports: Iterable[MeshPort], route_ports: set[PublishedPort]
     ) -> SandboxEndpoint | None:
         """Adopt a previous daemon's ingress sandbox; return its endpoint, or None if unusable.
 
@@ -172,16 +222,22 @@ class Mesh:
             if not port.proxy_protocol  # those use a relay, which stops with the daemon
         ]
         try:
-            self._controller.restore(INGRESS_SANDBOX, [endpoint], published)
+            self._controller.restore(INGRESS_SANDBOX, [endpoint], [*published, *route_ports])
         except SampanError as error:
             log.warning(fields("mesh.not_restored", reason=error.message))
             return None
         self._published = {(port.proto, port.host_port): False for port in published}
+        self._published_routes = set(route_ports)
         return endpoint
 
     # --- rules ---------------------------------------------------------------------------
 
-    def _write_rules(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> None:
+    def _write_rules(
+        self,
+        endpoint: SandboxEndpoint,
+        ports: tuple[MeshPort, ...],
+        routes: Mapping[int, MeshRoute],
+    ) -> None:
         """Write the rules that route the ports to their backends, and delete stale UDP flows."""
         before = {(port.proto, port.published): set(port.backends) for port in self._ports or ()}
         after = {(port.proto, port.published): set(port.backends) for port in ports}
@@ -191,7 +247,11 @@ class Mesh:
             text = render_mesh_table(
                 endpoint.interface, ports, start, _read_ingress_info(endpoint.interface)
             )
+            if routes:
+                text += render_route_rules(endpoint.interface, _read_gateway(), routes, start)
             nft.run(text)
+            if bool(routes) != bool(self._routes):
+                _set_conntrack_timeouts(has_routes=bool(routes))
             delete_udp_flows_to_ports(
                 {
                     published_port
@@ -200,6 +260,22 @@ class Mesh:
                 }
             )
         self._ports = ports
+        self._routes = routes
+
+    def _publish_routes(self, route_ports: set[PublishedPort]) -> list[str]:
+        """Publish the routes that aren't published yet; return the problems."""
+        if route_ports and not self._has_firewall:
+            return ["domains of services need kernel firewall rules, but iptables is off"]
+        problems = []
+        for port in route_ports - self._published_routes:
+            request = PortRequest(port.proto, port.container_port, port.host_ip, port.host_port)
+            try:
+                self._controller.publish(INGRESS_SANDBOX, [request])
+            except SampanError as error:
+                problems.append(error.message)
+            else:
+                self._published_routes.add(port)
+        return problems
 
     def _publish(self, ports: tuple[MeshPort, ...]) -> list[str]:
         """Publish the mesh's ports on the host and withdraw the others; return the problems.
@@ -244,6 +320,22 @@ class Mesh:
         )
         self._controller.publish(INGRESS_SANDBOX, [request])
         self.relay_version += relayed
+
+
+def _set_conntrack_timeouts(*, has_routes: bool) -> None:
+    """Shorten or restore the timeouts of the ingress sandbox, in which the thread must be."""
+    for state, timeout_s in _ROUTE_TIMEOUTS_S.items():
+        value = timeout_s if has_routes else _DEFAULT_TIMEOUT_S
+        ensure_sysctl(f"net/netfilter/nf_conntrack_tcp_timeout_{state}", str(value))
+
+
+def _read_gateway() -> str:
+    """Return the host's address as seen from the ingress sandbox, in which the thread must be."""
+    with Netlink() as netlink:
+        for route in netlink.list_routes():
+            if route.gateway:
+                return str(route.gateway)
+    raise Unavailable("domains of services need an ingress network that is not internal")
 
 
 def _read_ingress_info(interface: str) -> IngressInfo:

@@ -114,6 +114,17 @@ class MeshPort(msgspec.Struct, frozen=True, omit_defaults=True):
     proxy_protocol: int = 0
 
 
+class MeshRoute(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A TCP port on a loopback address of this node, which leads to (address, port) `backends`.
+
+    It is not a `MeshPort`, which an older node would publish on all of its addresses.
+    """
+
+    host_ip: str
+    host_port: int
+    backends: tuple[tuple[str, int], ...] = ()
+
+
 class Topology(msgspec.Struct, frozen=True, omit_defaults=True):
     """All overlay networks and mesh ports of this node, and its own `vtep` and UDP `port`."""
 
@@ -121,3 +132,4 @@ class Topology(msgspec.Struct, frozen=True, omit_defaults=True):
     port: int = 4789
     networks: tuple[OverlayState, ...] = ()
     mesh: tuple[MeshPort, ...] = ()
+    routes: tuple[MeshRoute, ...] = ()

@@ -206,7 +206,7 @@ class Overlays:
         ingress = next((state for state in effective.networks if state.ingress), None)
         endpoints = self._controller.list_endpoints(ingress.id) if ingress else {}
         problems = self._return_routes.sync(ingress, effective.mesh, endpoints)
-        return problems + self._mesh.apply(ingress, effective.mesh, force=force)
+        return problems + self._mesh.apply(ingress, effective.mesh, effective.routes, force=force)
 
     def _compute_mtu(self, state: OverlayState) -> int:
         """Return the underlay's MTU less the overhead of VXLAN and, if encrypted, WireGuard."""

@@ -5,6 +5,8 @@
       leave       masquerades as this node's ingress address, so that tasks on other nodes reply
                   through this node. Ports that preserve client addresses are exempt (see
                   return_routes), except for local clients, whose addresses are valid only here.
+      transit     drops what no rule of `ports` has translated. Otherwise a container could use the
+                  sandbox as a router, and reach tasks from this node's address
       unserved    resets new TCP connections to a port that has no backend
       fit         clamps the TCP MSS to the ingress network's MTU for those ports, because their
                   containers' default route uses another interface
@@ -13,19 +15,24 @@ A change is one transaction: new connections go to the new backends, and establi
 theirs. Each node starts its round-robin at a different offset (`start`), as in `vip_rules`.
 """
 
-from collections.abc import Iterable, Sequence
+import zlib
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
 
-from sampan.network.overlay.model import MeshPort
+from sampan.network.overlay.model import MeshPort, MeshRoute
 
 MESH_TABLE = "sampan_mesh"
+_ROUTE_PORTS = range(1024, 65536)
 
 _MESH_TEMPLATE = """
 add table ip {table}
 add chain ip {table} ports {{ type nat hook prerouting priority -100; policy accept; }}
 add chain ip {table} leave {{ type nat hook postrouting priority 100; policy accept; }}
 add chain ip {table} unserved {{ type filter hook input priority 0; policy accept; }}
+add chain ip {table} transit {{ type filter hook forward priority 0; policy accept; }}
+flush chain ip {table} transit
+add rule ip {table} transit oifname "{interface}" ct state new ct status & dnat == 0 drop
 flush chain ip {table} ports
 flush chain ip {table} leave
 flush chain ip {table} unserved
@@ -67,6 +74,42 @@ def render_mesh_table(
     return "".join(lines)
 
 
+def assign_route_ports(
+    routes: Iterable[MeshRoute], ports: Iterable[MeshPort]
+) -> dict[int, MeshRoute]:
+    """Give each route a port in the ingress sandbox that no published port has.
+
+    The port derives from the route's address, so a restarted daemon chooses the same one.
+    """
+    published = {port.published for port in ports if port.proto == "tcp"}
+    assigned: dict[int, MeshRoute] = {}
+    for route in routes:
+        first = zlib.crc32(route.host_ip.encode())
+        for offset in range(len(_ROUTE_PORTS)):
+            number = _ROUTE_PORTS[(first + offset) % len(_ROUTE_PORTS)]
+            if number not in published and number not in assigned:
+                assigned[number] = route
+                break
+    return assigned
+
+
+def render_route_rules(
+    interface: str, gateway: str, routes: Mapping[int, MeshRoute], start: int
+) -> str:
+    """Return the rules of the routes, by sandbox port, to append to `render_mesh_table`.
+
+    Only the host, at `gateway`, can use them: a container would bypass the site's login.
+    """
+    lines = []
+    for number, route in routes.items():
+        if backends := [f"{address} . {port}" for address, port in route.backends]:
+            lines.append(
+                f'add rule ip {MESH_TABLE} ports iifname != "{interface}" ip saddr {gateway}'
+                f" tcp dport {number} dnat ip addr . port to {_render_map(backends, start)}\n"
+            )
+    return "".join(lines)
+
+
 def _render_source_preserving_rules(
     interface: str, ports: Iterable[MeshPort], ingress: IngressInfo
 ) -> str:
@@ -95,8 +138,10 @@ def _render_source_preserving_rules(
 
 def _render_round_robin(backends: Sequence[str], start: int) -> str:
     """Return a `numgen` expression that rotates from `start`, or a single backend's address."""
-    if len(backends) == 1:
-        return backends[0]
+    return backends[0] if len(backends) == 1 else _render_map(backends, start)
+
+
+def _render_map(backends: Sequence[str], start: int) -> str:
     first = start % len(backends)
     rotated = (*backends[first:], *backends[:first])
     entries = ", ".join(f"{index} : {address}" for index, address in enumerate(rotated))

@@ -301,6 +301,13 @@ class PortPublisher:
         publication.ports = [port for port in publication.ports if port not in removed]
         self._unpublish(Publication(removed, publication.target))
 
+    def withdraw_address(self, container_id: str, host_ip: str) -> None:
+        """Withdraw only the container's ports on this host address."""
+        publication = self._publications.get(container_id, Publication())
+        removed = [port for port in publication.ports if port[0].host_ip == host_ip]
+        publication.ports = [port for port in publication.ports if port not in removed]
+        self._unpublish(Publication(removed, publication.target))
+
     def withdraw(self, container_id: str) -> None:
         """Withdraw all of the container's published ports."""
         if publication := self._publications.pop(container_id, None):

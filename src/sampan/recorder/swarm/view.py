@@ -15,6 +15,10 @@ from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
 from sampan.wire.recorder.records import SubjectTimeline
 
+# The prefixes of subjects that all managers report (daemon/tasks/domains.py).
+DOMAIN_SUBJECT = "swarm domain "
+ENTRY_NODE_SUBJECT = "entry node "
+
 
 class ReplicaView:
     def __init__(self, store: Store, alerts: SharedAlerts) -> None:
@@ -51,6 +55,8 @@ class ReplicaView:
         """Return whether an alert is about the swarm, and not only about this machine."""
         subject = message.subject
         if message.event == RESOLVED and subject in self._alerted:
+            return True
+        if subject.startswith((DOMAIN_SUBJECT, ENTRY_NODE_SUBJECT, "stack ")):
             return True
         return message.kind == SWARM_FAILURE or subject in {
             SWARM_SUBJECT,

@@ -1,8 +1,9 @@
 """Computes the endpoints of services and the network attachments of tasks.
 
 A service of mode vip has a virtual address in each of its overlay networks, and one in ingress if
-it publishes ports there; with DNS round robin it has none. A task has an address in each of the
-same networks. Networks of the node itself (host, bridge, none, macvlan) are attached without one.
+it publishes ports there or has a domain; with DNS round robin it has none. A task has an address in
+each of the same networks. Networks of the node itself (host, bridge, none, macvlan) are attached
+without one.
 """
 
 from msgspec.structs import replace
@@ -10,10 +11,10 @@ from msgspec.structs import replace
 from sampan.errors import SampanError
 from sampan.swarm.allocator import subnets
 from sampan.swarm.allocator.addresses import AddressPools
+from sampan.swarm.domains.claims import needs_ingress
 from sampan.swarm.model import Network, Service, ServiceEndpoint, Task, TaskAttachment, VirtualIP
 from sampan.swarm.orchestrator.policies import (
     get_endpoint_mode,
-    has_ingress_ports,
     is_ingress,
     list_networks,
     list_ports,
@@ -129,11 +130,11 @@ def allocate_attachments(
     """Return the task's attachments, reserving their addresses.
 
     A task without networks uses the service's. Ingress comes first if the service publishes ports
-    there. Raises NetworkNotAllocated or AddressesExhausted.
+    there or has a domain. Raises NetworkNotAllocated or AddressesExhausted.
     """
     requested = task.spec.Networks or (list_networks(service.spec) if service else [])
     targets = [(attachment, _resolve(attachment.Target, networks)) for attachment in requested]
-    if service is not None and has_ingress_ports(service.spec):
+    if service is not None and needs_ingress(service.spec):
         targets.insert(0, (NetworkAttachmentConfig(), _get_ingress(networks)))
     return tuple(_attach(task, attachment, network, addresses) for attachment, network in targets)
 
@@ -172,7 +173,7 @@ def _allocate_task_addresses(
 
 def _list_overlays(service: Service, networks: NetworkLookup) -> list[Network]:
     """Return the networks in which the service has addresses, ingress first."""
-    overlays = [_get_ingress(networks)] if has_ingress_ports(service.spec) else []
+    overlays = [_get_ingress(networks)] if needs_ingress(service.spec) else []
     resolved = (_resolve(network.Target, networks) for network in list_networks(service.spec))
     return overlays + [network for network in resolved if network and _is_overlay(network)]
 

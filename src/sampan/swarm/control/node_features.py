@@ -8,7 +8,7 @@ from sampan.wire.services import ServiceSpec
 
 
 def check_managers_support(tables: Tables, spec: ServiceSpec) -> None:
-    for feature, label in list_required_features(spec.TaskTemplate).items():
+    for feature, label in list_required_features(spec.TaskTemplate, spec.Labels).items():
         outdated = sorted(
             node.description.hostname or node.id
             for node in tables.all(Node)

@@ -16,6 +16,7 @@ from sampan.errors import Internal, InvalidArgument
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object
 from sampan.swarm.control.rpc_errors import FailedPrecondition, OutOfSequence
+from sampan.swarm.domains.checks import check_node_change
 from sampan.swarm.etcd.members import check_removal
 from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState
@@ -95,6 +96,7 @@ class Nodes:
                 raise OutOfSequence
             if node.spec.Role == "manager" and role == "worker":
                 self._check_demotion(node)
+            check_node_change(self._store.tables, node, replace(node, spec=normalized))
             try:
                 await self._store.apply(
                     Update(replace(node, spec=normalized, spec_version=node.version))

@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from sampan.errors import Internal, NotFound
 from sampan.swarm.control.lookup import get_object
 from sampan.swarm.control.rpc_errors import FailedPrecondition, RpcInvalidArgument
+from sampan.swarm.domains.checks import check_domain_files, check_domains
+from sampan.swarm.domains.claims import needs_ingress
 from sampan.swarm.model import Config, Network, Object, Secret, Service
-from sampan.swarm.orchestrator.policies import has_ingress_ports, list_ports
+from sampan.swarm.orchestrator.policies import list_ports
 from sampan.swarm.store.interface import ObjectMissing
 from sampan.swarm.store.tables import Tables
 from sampan.wire.services import NetworkAttachmentConfig, PortConfig, ServiceContainer, ServiceSpec
@@ -40,19 +42,23 @@ def resolve_networks(tables: Tables, spec: ServiceSpec) -> ServiceSpec:
 def check_references(tables: Tables, spec: ServiceSpec, *, service_id: str = "") -> None:
     """Raise RpcInvalidArgument for a missing secret or config, or another service's port.
 
-    Raises FailedPrecondition if the spec needs an ingress network and there is none.
+    Raises FailedPrecondition if the spec needs an ingress network and there is none, and
+    InvalidArgument for a domain that can't be served.
     """
     if spec.TaskTemplate.ContainerSpec is not None:
         _check_files(tables, spec.TaskTemplate.ContainerSpec)
+    check_domain_files(tables, spec)
     others = (service for service in tables.all(Service) if service.id != service_id)
     check_published_ports(tables, spec, others)
 
 
 def check_published_ports(tables: Tables, spec: ServiceSpec, others: Iterable[Service]) -> None:
-    """Raise as `check_references` does for ports, if only the services `others` existed."""
+    """Raise as `check_references` does for ports and domains, if only `others` existed."""
+    others = list(others)
+    check_domains(tables, spec, others)
     if ports := list_ports(spec):
         _check_ports(ports, others)
-    if has_ingress_ports(spec) and not any(network.ingress for network in tables.all(Network)):
+    if needs_ingress(spec) and not any(network.ingress for network in tables.all(Network)):
         raise FailedPrecondition("service needs ingress network, but no ingress network is present")
 
 

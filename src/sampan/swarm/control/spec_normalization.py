@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
+from sampan.wire.extensions.service_domains import move_domain_labels
 from sampan.wire.services import (
     EndpointChoice,
     PortConfig,
@@ -33,6 +34,7 @@ RESOLUTION_MODES = frozenset({"", "vip", "dnsrr"})
 
 def normalize_spec(spec: ServiceSpec, *, name: str) -> ServiceSpec:
     """Return the spec in its stored form; `name` is used if it has none. Raises InvalidArgument."""
+    spec = move_domain_labels(spec)
     return replace(
         spec,
         Name=spec.Name or name,

@@ -76,7 +76,7 @@ def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
     if any(map(is_encrypted, networks)):
         reason = "no WireGuard for encrypted networks on {}"
         yield reason, lambda info: info.node.description.encryption_key
-    if features := list_required_features(task.spec):
+    if features := list_required_features(task.spec, task.service_labels):
         reason = f"engine too old for {', '.join(features.values())} on {{}}"
         yield reason, lambda info: features.keys() <= set(info.node.description.features)
     with suppress(InvalidArgument):  # the API rejects malformed constraints

@@ -15,6 +15,7 @@ _BCRYPT = compile_lazily(r"\$2[aby]\$(?:0[4-9]|1[0-6])\$[./A-Za-z0-9]{53}")
 _ENTRY = compile_lazily(r"(?i:https://)?([^:/]+)(?::([0-9]{1,5}))?((?:/[A-Za-z0-9._~-]+)*)/?")
 _DNS_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _NAME = compile_lazily(rf"localhost|(?:{_DNS_LABEL}\.)+(?=[a-z]){_DNS_LABEL}")
+_OBJECT_NAME = compile_lazily(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 _MAX_NAME_LENGTH = 253
 _MAX_PORT = 65535
 
@@ -118,3 +119,19 @@ def normalize_domains(text: str) -> str:
     return ",".join(
         f"{name}:{port}{path}" if port else name + path for (name, path), port in routes
     )
+
+
+def is_internal_domain(name: str) -> bool:
+    """Return whether the domain has a suffix for which no public CA issues certificates."""
+    return f".{name}".endswith((".localhost", ".internal", ".local", ".home.arpa"))
+
+
+def normalize_object_name(text: str) -> str:
+    """Return the name of a swarm config or secret without outer spaces. Raises ValueError."""
+    if not _OBJECT_NAME.fullmatch(text.strip()):
+        raise ValueError(text)
+    return text.strip()
+
+
+def normalize_object_names(text: str) -> str:
+    return ",".join(map(normalize_object_name, text.split(",")))

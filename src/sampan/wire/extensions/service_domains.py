@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from sampan.wire.extensions.domain_routes import DomainRoute, read_routes
 from sampan.wire.extensions.labels import (
     DOMAIN,
+    DOMAIN_CONFIG,
     DOMAIN_LOGIN,
     KNOWN_LABELS,
     normalize_word,
@@ -63,4 +64,4 @@ def needs_new_tasks(old_labels: Mapping[str, str], new_labels: Mapping[str, str]
 def _extract_task_settings(service_labels: Mapping[str, str]) -> object:
     labels = read_labels(service_labels)
     listeners = {(route.port, route.protocol) for route in list_service_routes(labels)}
-    return listeners, labels.get(DOMAIN_LOGIN)
+    return listeners, labels.get(DOMAIN_LOGIN), labels.get(DOMAIN_CONFIG)

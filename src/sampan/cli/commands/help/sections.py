@@ -11,7 +11,10 @@ from sampan.wire.extensions.labels import KNOWN_LABELS, PREFIX
 _INDENT = " " * 8
 _DUMP_LABELS = ("backup.dump",)
 _CONTAINER_LABELS = ("domain", "update", "backup.dump", "health-on-failure", "socket")
-_SERVICE_LABELS = [name for name in texts.SWARM if name not in {"on-update", "send-volumes"}]
+_SERVICE_LABELS = [
+    "domain",
+    *(name for name in texts.SWARM if name not in {"on-update", "send-volumes"}),
+]
 
 # The labels that configure each command or select the objects that it operates on.
 LABELS_BY_COMMAND: Mapping[str, Iterable[str]] = {

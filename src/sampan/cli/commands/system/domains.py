@@ -29,6 +29,8 @@ def _format_certificate(item: dict[str, Any]) -> str:
     """Return "ISSUER, until DATE", or "none yet"; "" for a row without a domain."""
     if not item["Name"]:  # a file that belongs to no domain
         return ""
+    if item.get("IsUnknown"):
+        return "unknown"
     return f"{item['Issuer']}, until {item['Expires'][:10]}" if item["Expires"] else "none yet"
 
 
@@ -39,6 +41,7 @@ def _format_files(item: dict[str, Any]) -> str:
 
 _COLUMNS: dict[str, Any] = {
     "Name": ("NAME", lambda item: item["Name"] + item.get("Path", "")),
+    "Node": ("NODE", lambda item: item.get("Node", "")),
     "Target": ("TARGET", _format_targets),
     "Certificate": ("CERTIFICATE", _format_certificate),
     "Files": ("FILES", _format_files),
@@ -47,19 +50,22 @@ _COLUMNS: dict[str, Any] = {
 
 
 def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    """List the served domains, then print the engine's notice, if any, to stderr.
+    """List the served domains, then print the engine's notices, if any, to stderr.
 
     --quiet prints only the names. Raises EngineTooOld if the engine does not support domains.
     """
     context.client.require(features.DOMAINS, "domains")
-    listing = FittedListing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
     rows = context.client.get("/sampan/domains")
+    has_nodes = any(row.get("Node") for row in rows)
+    columns = tuple(column for column in _COLUMNS if has_nodes or column != "Node")
+    listing = FittedListing("*formatter.domainContext", _COLUMNS, columns)
     if flags.get_bool("quiet"):
-        context.out(listing.render([row for row in rows if row["Name"]], "{{.Name}}"))
+        by_name = {row["Name"] + row.get("Path", ""): row for row in rows if row["Name"]}
+        context.out(listing.render(list(by_name.values()), "{{.Name}}"))
     else:
         context.out(listing.render(rows, flags.get_text("format")))
-    if rows and rows[0].get("Notice"):
-        context.err(f"Note: {rows[0]['Notice']}.\n")
+    for notice in dict.fromkeys(row["Notice"] for row in rows if row.get("Notice")):
+        context.err(f"Note: {notice}.\n")
 
 
 def run_password(context: Context, _flags: Flags, users: list[str]) -> None:
