@@ -110,7 +110,7 @@ async def make_lazy_components(
     stored_jobs = JobStore(core.storage.open_documents("jobs"))
     results = BackupResults(**core.shared, directory=core.instance.data_root / "backup")
     backups = make_backups(core, containers, results)
-    domains = DomainWiring(core)
+    domains = DomainWiring(core, subsystems.network)
     coverage = _make_coverage(core, subsystems, results, stored_jobs, domains)
     pauses = BackupPauses(**core.shared, volumes=subsystems.volumes)
     await pauses.unpause_legacy_journal(results.directory / "paused.json")

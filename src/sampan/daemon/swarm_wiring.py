@@ -15,6 +15,7 @@ from sampan.daemon.lazy_wiring import LazyComponents
 from sampan.daemon.subsystems import Subsystems
 from sampan.daemon.swarm_networks import AllNetworks
 from sampan.daemon.tasks.controller import TaskEngine
+from sampan.daemon.tasks.domains import SwarmDomainReports
 from sampan.daemon.tasks.images import SharedImages
 from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.payloads import PayloadFiles
@@ -78,8 +79,17 @@ class SwarmWiring:
             workers=core.workers,
         )
         self.data = NodeData(lazy.recorder.backups)
+        self._domains = SwarmDomainReports(
+            lazy.domains, self.data, lazy.recorder.recorder.problems.open, self._is_leaderless
+        )
+        self._watches = core.events.watches
         self._roles = SwarmRoles(
-            engine, files.worker_dir, core.config.swarm_etcd, system, self.data
+            engine,
+            files.worker_dir,
+            core.config.swarm_etcd,
+            system,
+            self.data,
+            domains=self._domains,
         )
         self.find_view = self._roles.find_view
         self._node = SwarmNode(
@@ -102,6 +112,8 @@ class SwarmWiring:
     async def start(self) -> None:
         """Resume this node's membership, if any."""
         await self._node.start()
+        self._domains.domains.services = self._domains
+        self._watches.append(self._domains.make_watch())
 
     async def close(self) -> None:
         await self._node.close()
@@ -109,6 +121,9 @@ class SwarmWiring:
     def wrap_networks(self, local: NetworksBackend) -> NetworksBackend:
         """Return a backend that combines the node's own networks with the swarm's."""
         return AllNetworks(local, self.api)
+
+    def _is_leaderless(self) -> bool:
+        return self._node.is_leaderless()
 
     def _make_service_name(self) -> str:
         """Generate a random name that no service of the swarm has."""

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.allocator.allocator import Allocator
+from sampan.swarm.domains.restrictions import RestrictionKeeper
 from sampan.swarm.leader import SwarmComponent
 from sampan.swarm.orchestrator.autoscaler import Autoscaler
 from sampan.swarm.orchestrator.enforcer import ConstraintEnforcer
@@ -45,6 +46,7 @@ def make_components(store: Store, clock: Clock) -> Sequence[SwarmComponent]:
         Rebalancer(store, clock),
         Autoscaler(store, clock),
         ConstraintEnforcer(store, clock),
+        RestrictionKeeper(store, clock),
         ServiceRemoval(store, clock),
         TaskReaper(store, clock),
         HistoryReaper(store, clock),

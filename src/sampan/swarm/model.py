@@ -7,6 +7,7 @@
     network  n        swarm-scoped networks
     secret, config    payloads for tasks
     volume   n        the location of a volume that moves with its task
+    restriction  n    an access control of a domain, which outlasts its service
 
 Ids are 25 base-36 characters. `version` is the store's revision of the last write: a write must
 name the version that was read. Times are nanoseconds since 1970, durations nanoseconds. The specs
@@ -458,4 +459,27 @@ class Volume(Object, frozen=True, kw_only=True, omit_defaults=True):
         return self.name
 
 
-KINDS: tuple[type[Object], ...] = (Cluster, Node, Service, Task, Network, Secret, Config, Volume)
+class DomainRestriction(Object, frozen=True, kw_only=True, omit_defaults=True):
+    """The `login` of a domain's path, or the `config` of a domain (domains/restrictions.py)."""
+
+    KIND = "restriction"
+
+    name: str
+    service: str
+    stack: str = ""
+    path: str = ""
+    login: str | None = None
+    config: str = ""
+
+
+KINDS: tuple[type[Object], ...] = (
+    Cluster,
+    Node,
+    Service,
+    Task,
+    Network,
+    Secret,
+    Config,
+    Volume,
+    DomainRestriction,
+)

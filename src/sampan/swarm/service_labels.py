@@ -5,6 +5,7 @@ update` and work in any stack file. `check_labels` rejects invalid values. Inval
 stored services are ignored.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
 from posixpath import normpath
@@ -16,11 +17,13 @@ from sampan.lib.cron import CronSchedule, parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.text.lazy_regex import compile_lazily
 from sampan.lib.units import NANOS
+from sampan.swarm.domains.labels import check_domain_labels
 from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
 from sampan.wire.extensions import labels as table
-from sampan.wire.extensions.features import EGRESS_ALLOWLISTS
+from sampan.wire.extensions.features import EGRESS_ALLOWLISTS, SERVICE_DOMAINS
 from sampan.wire.extensions.labels import read_labels
+from sampan.wire.extensions.service_domains import list_service_routes
 from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec, TaskSpec
 
 SCHEDULE = "org.sampan.schedule"
@@ -237,15 +240,23 @@ def check_labels(spec: ServiceSpec) -> None:
             f"{OVERLAP} must be {OVERLAP_SKIP}, {OVERLAP_WAIT} or {OVERLAP_REPLACE}"
         )
     _check_ports(spec)
+    check_domain_labels(spec)
     _parse_scaling(spec)
     if _parse_rebalance_ns(spec) and spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can be rebalanced")
 
 
-def list_required_features(task: TaskSpec) -> dict[str, str]:
+def list_required_features(
+    task: TaskSpec, service_labels: Mapping[str, str] | None
+) -> dict[str, str]:
     """Return the engine features that a task needs, each with the label that needs it."""
     labels = read_labels(task.ContainerSpec.Labels if task.ContainerSpec else None)
-    return {EGRESS_ALLOWLISTS: table.EGRESS} if table.EGRESS in labels else {}
+    features = {EGRESS_ALLOWLISTS: table.EGRESS} if table.EGRESS in labels else {}
+    if list_service_routes(service_labels):
+        features[SERVICE_DOMAINS] = table.DOMAIN
+    elif read_labels(service_labels).get(table.ATOMIC) == "true":
+        features[SERVICE_DOMAINS] = table.ATOMIC
+    return features
 
 
 def check_socket_bypasses(spec: ServiceSpec, previous: ServiceSpec | None = None) -> None:

@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
+from sampan.daemon.tasks.domains import SwarmDomainReports
 from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep_tasks
 from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
@@ -81,12 +82,14 @@ class SwarmRoles:
         external: ExternalEtcd | None,
         system: SystemInfo,
         data: NodeData,
+        *,
+        domains: SwarmDomainReports,
     ) -> None:
         self._data = data
         self._system = system
         self._engine = engine
         self._directory = directory
-        self._feed = OverlayFeed(engine.network)
+        self._feed = OverlayFeed(engine.network, domains.domains.switching_to)
         self._clock = SystemClock()
         self._manager_services: _ManagerServices | None = None
         self.factories = RoleFactories(
@@ -98,6 +101,7 @@ class SwarmRoles:
                 *engine.moving.routes(),
                 *engine.shared_images.routes(),
                 *data.routes(),
+                *domains.routes(),
             ],
             external_etcd=external,
         )

@@ -18,6 +18,7 @@ from sampan.swarm.control.lookup import (
 )
 from sampan.swarm.control.revisions import ContentUpdate, Item
 from sampan.swarm.control.rpc_errors import RpcAlreadyExists, RpcInvalidArgument, RpcUnknown
+from sampan.swarm.domains.files import list_domain_file_ids
 from sampan.swarm.model import Config, Secret, Service, generate_id
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
@@ -103,7 +104,10 @@ class SwarmFiles(Generic[Item, Spec, View]):
         item = self._get(reference)
         specs = (service.spec for service in self._store.tables.all(Service))
         if names := sorted(
-            spec.Name for spec in specs if item.id in list_file_ids(spec.TaskTemplate)
+            spec.Name
+            for spec in specs
+            if item.id in list_file_ids(spec.TaskTemplate)
+            or item.id in list_domain_file_ids(self._store.tables, spec)
         ):
             raise RpcInvalidArgument(
                 f"{item.KIND} '{item.spec.Name}' is in use by the following "

@@ -19,9 +19,10 @@ from sampan.swarm.control import network_details, views
 from sampan.swarm.control.lookup import get_object, remove_object, write
 from sampan.swarm.control.rpc_errors import FailedPrecondition, RpcAlreadyExists, RpcInvalidArgument
 from sampan.swarm.control.spec_check import check_name
+from sampan.swarm.domains.claims import needs_ingress
 from sampan.swarm.model import Network, Node, Service, Task, generate_id
 from sampan.swarm.networkmap import is_encrypted
-from sampan.swarm.orchestrator.policies import has_ingress_ports, list_networks
+from sampan.swarm.orchestrator.policies import list_networks
 from sampan.swarm.states import is_terminal_state
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
@@ -107,7 +108,7 @@ class SwarmNetworks:
         """Remove a network. Raises FailedPrecondition while services or containers are in it."""
         tables = self._store.tables
         for service in tables.all(Service):
-            if network.ingress and has_ingress_ports(service.spec):
+            if network.ingress and needs_ingress(service.spec):
                 raise FailedPrecondition(
                     f"ingress network cannot be removed because service {service.id} depends on it"
                 )

@@ -31,6 +31,7 @@ from sampan.swarm.control.rpc_errors import (
 from sampan.swarm.control.spec_check import check_spec
 from sampan.swarm.control.spec_defaults import fill_defaults
 from sampan.swarm.control.spec_normalization import normalize_spec
+from sampan.swarm.domains.checks import list_domain_warnings
 from sampan.swarm.model import JobStatus, Service, Task, UpdateStatus, generate_id
 from sampan.swarm.orchestrator.autoscaler import describe_loads
 from sampan.swarm.orchestrator.balance import choose_moves
@@ -114,8 +115,9 @@ class SwarmServices(BaseComponent):
             registry_auth=registry_auth,
             job=start_job(spec, gotime.now_ns()) if get_mode(spec) in JOB_MODES else None,
         )
+        warnings = list_label_warnings(spec) + list_domain_warnings(tables, spec)
         await write(self.store, Create(service))
-        return ServiceCreated(ID=service.id, Warnings=list_label_warnings(spec) or None)
+        return ServiceCreated(ID=service.id, Warnings=warnings or None)
 
     async def update(
         self,
@@ -159,6 +161,7 @@ class SwarmServices(BaseComponent):
             changed = self._apply_spec(service, version, pinned, registry_auth or stored_auth)
             if rollback == PREVIOUS:
                 changed = replace(self._roll_back(service), job=changed.job)
+            warnings = list_domain_warnings(self.store.tables, changed.spec)
             try:
                 await self.store.apply(Update(changed))
             except OutOfDate:
@@ -166,7 +169,7 @@ class SwarmServices(BaseComponent):
                 service = get_object(self.store.tables, Service, service.id)
                 await asyncio.sleep(0)
             else:
-                warnings = _list_autoscale_warnings(requested, changed.spec)
+                warnings += _list_autoscale_warnings(requested, changed.spec)
                 warnings += list_label_warnings(changed.spec)
                 if rollback != PREVIOUS:
                     warnings += image_ids.list_stale_image_warnings(

@@ -27,6 +27,7 @@ PROJECT_FILES = "project-files"  # GET /sampan/files
 READY_PROGRESS = "ready-progress"  # `progress` of a container's `ready`
 RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
+SERVICE_DOMAINS = "service-domains"  # entry nodes; the readiness and draining of tasks
 SERVICE_LOGS = "service-logs"  # GET /sampan/logs
 STACK_CHECK = "stack-check"  # POST /sampan/services/check
 STACK_RELEASES = "stack-releases"  # /sampan/stacks; a leader that finishes atomic deploys
@@ -66,6 +67,7 @@ FEATURES = (
     STACK_CHECK,
     STACK_RELEASES,
     SERVICE_LOGS,
+    SERVICE_DOMAINS,
 )
 
 

@@ -20,6 +20,8 @@ from sampan.wire.extensions.domain_names import (
     normalize_domains,
     normalize_hostnames,
     normalize_login,
+    normalize_object_name,
+    normalize_object_names,
 )
 
 COMPOSE_PREFIX = "com.docker.compose."
@@ -52,6 +54,9 @@ DOMAIN_KEEPALIVE = "org.sampan.domain.keepalive"
 DOMAIN_PROTOCOL = "org.sampan.domain.protocol"
 DOMAIN_REDIRECT = "org.sampan.domain.redirect"
 DOMAIN_LOGIN = "org.sampan.domain.login"
+DOMAIN_CONFIG = "org.sampan.domain.config"
+DOMAIN_CERTIFICATE = "org.sampan.domain.certificate"
+ENTRY = "org.sampan.entry"
 TRASH = "org.sampan.trash"
 BACKUP = "org.sampan.backup"
 BACKUP_DUMP = "org.sampan.backup.dump"
@@ -179,6 +184,7 @@ _SERVICE_DURATION = KnownLabel((SERVICE,), (), normalize_duration, _CONTAINER_DU
 _EGRESS_SYNTAX = (
     "names, wildcards, addresses and CIDRs, with or without a port; public, audit, none"
 )
+_SITE_TYPES = (CONTAINER, TASK, SERVICE)
 KNOWN_LABELS: Mapping[str, KnownLabel] = {
     HEALTH_ON_FAILURE: KnownLabel((CONTAINER, TASK), HEALTH_ACTIONS),
     UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), _check_pattern, "/REGEX/"),
@@ -194,16 +200,19 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts_access=True),
     EGRESS: KnownLabel((CONTAINER, TASK), (), str, _EGRESS_SYNTAX, restricts_access=True),
     MISPLACED: KnownLabel((CONTAINER,), normalize=str),
-    DOMAIN: KnownLabel((CONTAINER,), (), normalize_domains, DOMAIN_SYNTAX, is_strict=True),
-    DOMAIN_CHECK: KnownLabel((CONTAINER,), ("false",), _check_path, "a path such as /healthz"),
+    DOMAIN: KnownLabel(_SITE_TYPES, (), normalize_domains, DOMAIN_SYNTAX, is_strict=True),
+    DOMAIN_CHECK: KnownLabel(_SITE_TYPES, ("false",), _check_path, "a path such as /healthz"),
     DOMAIN_KEEPALIVE: KnownLabel((CONTAINER,), BOOLEAN_VALUES),
-    DOMAIN_PROTOCOL: KnownLabel((CONTAINER,), PROTOCOLS, is_strict=True),
-    DOMAIN_REDIRECT: KnownLabel(
-        (CONTAINER,), (), normalize_hostnames, NAMES_SYNTAX, is_strict=True
+    DOMAIN_PROTOCOL: KnownLabel(_SITE_TYPES, PROTOCOLS, is_strict=True),
+    DOMAIN_REDIRECT: KnownLabel(_SITE_TYPES, (), normalize_hostnames, NAMES_SYNTAX, is_strict=True),
+    DOMAIN_LOGIN: KnownLabel(_SITE_TYPES, (), normalize_login, LOGIN_SYNTAX, restricts_access=True),
+    DOMAIN_CONFIG: KnownLabel(
+        (TASK, SERVICE), (), normalize_object_name, "a config's name", is_strict=True
     ),
-    DOMAIN_LOGIN: KnownLabel(
-        (CONTAINER,), (), normalize_login, LOGIN_SYNTAX, restricts_access=True
+    DOMAIN_CERTIFICATE: KnownLabel(
+        (TASK, SERVICE), (), normalize_object_names, "comma-separated secret names", is_strict=True
     ),
+    ENTRY: KnownLabel(("node",), BOOLEAN_VALUES),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), BOOLEAN_VALUES),
     BACKUP: KnownLabel((CONTAINER, TASK, VOLUME), BOOLEAN_VALUES),
     BACKUP_DUMP: KnownLabel(
@@ -299,7 +308,7 @@ def check_labels(labels: Mapping[str, str] | None, object_type: str) -> list[str
 
 
 def _check_login(key: str, text: str, object_type: str) -> None:
-    """Raise InvalidArgument for a login label that is misspelled, invalid or not on a container.
+    """Raise InvalidArgument for a login label that is misspelled, invalid or misplaced.
 
     The message never quotes the value, which may be a password.
     """
@@ -307,7 +316,7 @@ def _check_login(key: str, text: str, object_type: str) -> None:
         raise InvalidArgument(
             f"label {_strip_value(key)} protects nothing: write {DOMAIN_LOGIN}=..."
         )
-    if object_type != CONTAINER:
+    if object_type not in KNOWN_LABELS[DOMAIN_LOGIN].object_types:
         raise InvalidArgument(
             f"label {key} has no effect on a {object_type}: set it on a container"
         )

@@ -20,7 +20,7 @@ class LabelText(LightRecord, frozen=True):
 DOMAINS = {
     "domain": LabelText(
         "shop.example.com",
-        "Serve the container at these domains, with HTTPS. "
+        "Serve the container or swarm service at these domains, with HTTPS. "
         "The default port is the container's only exposed port, otherwise 80.",
     ),
     "domain.redirect": LabelText(
@@ -45,6 +45,18 @@ DOMAINS = {
         "/healthz",
         "Probe this path to check that the site is up and that an update works. "
         "Set to false to disable the probes.",
+    ),
+    "domain.config": LabelText(
+        "shop-caddy", "Read Caddy directives for a swarm service's domains from this config."
+    ),
+    "domain.certificate": LabelText(
+        "shop-tls",
+        "Read the PEM certificate and key for a swarm service's domains from these secrets.",
+    ),
+    "entry": LabelText(
+        "true",
+        "Choose whether a swarm node serves the domains of services. "
+        "Without the label, only managers do.",
     ),
 }
 BACKUPS = {
