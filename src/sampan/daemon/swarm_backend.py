@@ -103,16 +103,18 @@ class LazySwarm:
     def list_job_images(self) -> list[str]:
         """Return the images that nodes may fetch from this manager later; [] on other nodes.
 
-        These are the images of scheduled services, and the image ids stored with any service.
+        These are the images of scheduled services, and the built images that every manager keeps.
         """
+        if self._wiring is None:
+            return []
+        from sampan.swarm.retained_images import list_retained_images
+
         with suppress(SampanError):  # not a manager
-            images = []
-            for service in self.control.services.list(Filters({})) if self._wiring else ():
+            images = list(list_retained_images(self.control.services.store.tables))
+            for service in self.control.services.list(Filters({})):
                 container = service.Spec.TaskTemplate.ContainerSpec
                 if container and f"{PREFIX}schedule" in (service.Spec.Labels or {}):
                     images.append(container.Image)
-                if container and container.ImageID:
-                    images.append(container.ImageID)
             return images
         return []
 

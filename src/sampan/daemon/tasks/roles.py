@@ -19,6 +19,7 @@ from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.domains import SwarmDomainReports
 from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep_tasks
+from sampan.daemon.tasks.image_copies import ImageCopies
 from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
 from sampan.engine.causes import SWARM, caused_by
@@ -172,11 +173,13 @@ class SwarmRoles:
             *ImageSources(store).routes(),
             *VolumeLocator(store).list_routes(),
             self._engine.shared_images.make_archive_route(store),
+            *self._engine.shared_images.layers.make_routes(store),
         ]
         services = _ManagerServices(dispatcher, broker, logs, ReplicaView(store, alerts))
         components = [
             FunctionComponent("dispatcher", partial(self._run_dispatcher, services)),
             FunctionComponent("node data", partial(self._data.run_as_manager, context)),
+            FunctionComponent("image copies", ImageCopies(store, self._engine.shared_images).run),
             FunctionComponent("events", partial(_publish_events, store, self._engine.events)),
             FunctionComponent(
                 "failed updates", partial(report_failed_updates, store, self._engine.events)
