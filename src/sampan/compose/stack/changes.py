@@ -10,6 +10,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.wire.projects.records import (
         StackDeployRequestJson,
+        StackFileJson,
         StackPreviewJson,
         StackRollbackRequestJson,
         StackViewJson,
@@ -33,6 +34,10 @@ class StackChanges(BaseChanges):
             return None
         stack: StackViewJson | None = self._client.find(self._path)
         return stack
+
+    def name_file(self, file: StackFileJson) -> str:
+        """Return the name for a secret or config with this content. Changes nothing."""
+        return str(self._client.post(f"{self._path}/file-name", body=file)["Name"])
 
     def preview_deploy(self, request: StackDeployRequestJson) -> StackPreviewJson:
         """Return the plan and all refusals. Networks, secrets and configs need not exist yet."""

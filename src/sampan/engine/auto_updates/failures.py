@@ -2,11 +2,12 @@
 
 from enum import Enum, auto
 
+from sampan.deploys.model import ChangeCancelled
 from sampan.engine.auto_updates.installer import MigrationFailed
 from sampan.engine.containers.claims.claims import DataClaimed, HoldInterrupted
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress
-from sampan.engine.deploys.model import ChangeCancelled, ProjectChanged
+from sampan.engine.deploys.model import ProjectChanged
 from sampan.engine.updates.readiness import UpdateCancelled
 from sampan.engine.updates.replacer import AlreadyReplacing
 from sampan.engine.updates.undo import ReplaceFailed

@@ -17,10 +17,10 @@ from sampan.engine.containers.update_policy import read_policy
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import sort_for_start
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.conditions import MigrationExited
 from sampan.engine.deploys.containers import wait_until
 from sampan.engine.deploys.jobs import replace_image
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.service import DeployService
 from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service

@@ -7,11 +7,14 @@ hook that may have begun, and whose result is unknown, fails the change instead 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
+from sampan.deploys.references import map_units
+from sampan.deploys.steps import DeployStep, StepKind, list_started
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.run_resources import gather_all
 from sampan.engine.containers.run.stop import Stopper
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.conditions import RUNNING_OR_HEALTHY, ChangeConditions
 from sampan.engine.deploys.containers import ChangeContainers, get_template, wait_until
 from sampan.engine.deploys.data import ChangeData
@@ -19,12 +22,9 @@ from sampan.engine.deploys.hooks import ChangeHooks
 from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.outcome import DATA_OVERWRITTEN
-from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.replacement import ServiceReplacement
 from sampan.engine.deploys.resources import ChangeResources
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.scale_up import ScaleUp
-from sampan.engine.deploys.steps import DeployStep, StepKind, list_started
 from sampan.engine.deploys.throttle import ReplacementThrottle
 from sampan.engine.deploys.units import SharingUnit
 from sampan.engine.readiness.excerpts import FailureExcerpts, format_log_lines

@@ -6,6 +6,12 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from sampan.deploys.references import (
+    collect_reachable,
+    drop_future_references,
+    list_shared,
+    map_units,
+)
 from sampan.engine.causes import get_current_cause
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.operation import ContainerOperation
@@ -15,12 +21,6 @@ from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.model import ChangeIntent, ProjectChanged
 from sampan.engine.deploys.outcome import explain_rollback_risk
-from sampan.engine.deploys.references import (
-    collect_reachable,
-    drop_future_references,
-    list_shared,
-    map_units,
-)
 from sampan.engine.trash.rules import find_client
 from sampan.engine.updates.history.changes import find_job_images, is_release
 from sampan.engine.updates.history.histories import ProjectHistories

@@ -11,8 +11,8 @@ import time
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.stop import Stopper
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.containers import POLL_INTERVAL_S
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.readiness.excerpts import FailureExcerpts
 from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service
 from sampan.engine.updates.readiness import (

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from sampan.deploys.references import drop_future_references, list_shared, rewrite_shared
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.operation import ContainerOperation
@@ -16,9 +17,8 @@ from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.hooks import ChangeHooks
-from sampan.engine.deploys.references import drop_future_references, list_shared, rewrite_shared
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.updates.replacer import ReplaceOptions
 from sampan.errors import Conflict, NotFound, NotModified
 from sampan.wire.containers import CreateRequest

@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
+from sampan.deploys.steps import DeployStep, StepKind
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.containers import ChangeContainers, plan_member
-from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.deploys.steps import DeployStep, StepKind
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.wire.projects.deploys import TargetAction

@@ -6,10 +6,10 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
+from sampan.deploys.model import ChangeCancelled
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.record import Container
-from sampan.engine.deploys.model import ChangeCancelled
-from sampan.engine.deploys.runner import ChangeRun
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.updates.project import get_service
 from sampan.errors import Conflict
 from sampan.lib.structs import BaseComponent

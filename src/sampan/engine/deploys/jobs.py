@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.engine.containers.kinds import PROJECT_LABEL
-from sampan.engine.deploys.runner import ChangeRun
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.jobs.store import JobStore
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound
 from sampan.lib.concurrency.workers import Workers

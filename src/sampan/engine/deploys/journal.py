@@ -13,12 +13,13 @@ import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.deploys.model import ChangeProgress
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.jobs import ChangeJobs
-from sampan.engine.deploys.model import VERSION, ChangeIntent, ChangeProgress
+from sampan.engine.deploys.model import VERSION, ChangeIntent
 from sampan.engine.deploys.outcome import ReplicaStatus, finalize_entry, settle_earlier
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.updates.history.changes import format_job_name, is_unsettled, list_touched
 from sampan.engine.updates.history.histories import ProjectHistories
 from sampan.engine.updates.history.installed import (

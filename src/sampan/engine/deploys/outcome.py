@@ -6,10 +6,10 @@ from itertools import takewhile
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.engine.deploys.model import CancelMode
-from sampan.engine.deploys.references import map_units
-from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.deploys.steps import StepKind
+from sampan.deploys.model import CancelMode
+from sampan.deploys.references import map_units
+from sampan.deploys.steps import StepKind
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.updates.history.changes import (
     format_job_name,
     get_service,

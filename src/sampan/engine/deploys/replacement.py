@@ -9,11 +9,11 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from sampan.deploys.model import CancelMode, ChangeCancelled
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import get_namespace_owner, is_reconnecting
 from sampan.engine.deploys.containers import get_template
 from sampan.engine.deploys.journal import ChangeJournal
-from sampan.engine.deploys.model import CancelMode, ChangeCancelled
 from sampan.engine.deploys.throttle import ReplacementThrottle
 from sampan.engine.deploys.units import SharingUnit
 from sampan.engine.updates.readiness import UpdateCancelled

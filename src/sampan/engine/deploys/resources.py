@@ -9,15 +9,15 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from sampan.deploys.model import CancelMode
 from sampan.engine.containers.create.network_plan import find_network
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.connect import NetworkConnector
 from sampan.engine.containers.run.dependencies import find_network_owner, group_in_stop_order
 from sampan.engine.containers.run.rename import Renamer
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.containers import ChangeContainers
-from sampan.engine.deploys.model import CancelMode
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.trash.rules import removing_for
 from sampan.engine.updates.project import get_service

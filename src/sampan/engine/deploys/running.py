@@ -2,13 +2,13 @@
 
 from contextlib import suppress
 
+from sampan.deploys.model import CancelMode
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import ROLE_RETIRED, ROLE_REVERTED, Container
 from sampan.engine.containers.run.run_resources import gather_all
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.deploys.model import CancelMode
-from sampan.engine.deploys.runner import ChangeRun
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.readiness.peers import has_outgoing_connection
 from sampan.engine.updates.history.changes import find_replacing_change

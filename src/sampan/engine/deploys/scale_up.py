@@ -4,13 +4,13 @@ They start after the existing replicas have switched. Each gets its DNS aliases,
 only when it serves as those replicas do. A replica that never got that far is removed.
 """
 
+from sampan.deploys.steps import DeployStep
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.run.run_resources import gather_all
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.conditions import ChangeConditions
 from sampan.engine.deploys.containers import ChangeContainers
 from sampan.engine.deploys.hooks import ChangeHooks
-from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.deploys.steps import DeployStep
 from sampan.engine.updates.cutover import ContainerCutover
 from sampan.engine.updates.readiness import (
     ReadinessWatch,

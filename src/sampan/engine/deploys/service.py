@@ -15,20 +15,21 @@ from contextlib import contextmanager, suppress
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.deploys.model import CancelMode, ChangeProgress
 from sampan.engine.causes import ENGINE, caused_by, caused_by_client
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
 from sampan.engine.deploys.actions import StepActions
 from sampan.engine.deploys.admission import ChangeAdmission
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.containers import ChangeContainers, wait_until
 from sampan.engine.deploys.data import ChangeData
 from sampan.engine.deploys.journal import ChangeJournal
-from sampan.engine.deploys.model import CancelMode, ChangeIntent, ChangeProgress, ProjectChanged
+from sampan.engine.deploys.model import ChangeIntent, ProjectChanged
 from sampan.engine.deploys.outcome import explain_rollback_risk, needs_rollback
 from sampan.engine.deploys.reports import ReleaseReports
 from sampan.engine.deploys.rollbacks.choice import find_undelivered
 from sampan.engine.deploys.rollbacks.planner import RollbackPlanner
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.running import RunningChanges, describe_running
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates.data_rollback import DataRollback

@@ -13,14 +13,14 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
+from sampan.deploys.model import CancelMode
+from sampan.deploys.references import map_units
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
+from sampan.engine.deploys.change_run import ChangeRun
 from sampan.engine.deploys.conditions import HEALTHY, ChangeConditions
 from sampan.engine.deploys.containers import ChangeContainers, get_template
 from sampan.engine.deploys.hooks import ChangeHooks
-from sampan.engine.deploys.model import CancelMode
-from sampan.engine.deploys.references import map_units
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.readiness.excerpts import FailureExcerpts, format_log_lines
 from sampan.engine.updates.readiness import (
     ReadinessWatch,

@@ -175,6 +175,13 @@ class StackRollbackRequestJson(TypedDict, total=False):
     Cancelled: int
 
 
+class StackFileJson(TypedDict, total=False):
+    Kind: Required[str]
+    Prefix: Required[str]
+    Data: Required[str]
+    Templating: str
+
+
 class PlannedServiceJson(TypedDict, total=False):
     Name: Required[str]
     Action: Required[str]

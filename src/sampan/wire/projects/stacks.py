@@ -49,6 +49,15 @@ class StackRollbackRequest(Wire, frozen=True, kw_only=True):
     Cancelled: int = 0
 
 
+class StackFile(Wire, frozen=True, kw_only=True):
+    """A secret or config that is to be named after its content. `Data` is base64."""
+
+    Kind: str
+    Prefix: str
+    Data: str
+    Templating: str = ""
+
+
 class ServiceAction(StrEnum):
     CREATE = "create"
     UPDATE = "update"

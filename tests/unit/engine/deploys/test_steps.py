@@ -12,7 +12,11 @@ from collections import Counter
 import msgspec
 import pytest
 
-from sampan.engine.deploys.model import CancelMode, ChangeIntent, ChangeProgress
+from sampan.deploys.model import CancelMode, ChangeProgress
+from sampan.deploys.references import map_units
+from sampan.deploys.steps import MAX_ATTEMPTS, StepKind, plan_steps
+from sampan.engine.deploys.change_run import ChangeRun
+from sampan.engine.deploys.model import ChangeIntent
 from sampan.engine.deploys.outcome import (
     ReplicaStatus,
     explain_rollback_risk,
@@ -20,9 +24,6 @@ from sampan.engine.deploys.outcome import (
     list_partially_applied,
     needs_rollback,
 )
-from sampan.engine.deploys.references import map_units
-from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.deploys.steps import MAX_ATTEMPTS, StepKind, plan_steps
 from sampan.errors import Conflict
 from sampan.wire.containers import CreateRequest, HostSettings
 from sampan.wire.projects.deploys import (

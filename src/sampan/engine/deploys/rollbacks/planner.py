@@ -13,6 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 from msgspec import Struct
 from msgspec.structs import replace
 
+from sampan.deploys.references import list_dependencies, list_shared, rewrite_shared
 from sampan.engine.containers.create.network_plan import find_network
 from sampan.engine.containers.operation import ContainerOperation
 from sampan.engine.containers.record import Container
@@ -21,7 +22,6 @@ from sampan.engine.deploys.containers import CONFIG_HASH_LABEL
 from sampan.engine.deploys.jobs import ChangeJobs, replace_image
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.outcome import list_partially_applied
-from sampan.engine.deploys.references import list_dependencies, list_shared, rewrite_shared
 from sampan.engine.deploys.rollbacks.choice import (
     History,
     choose_rollback,

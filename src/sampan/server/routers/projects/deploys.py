@@ -24,10 +24,11 @@ from typing import Any
 
 from aiohttp import web
 
+from sampan.deploys.model import CancelMode
 from sampan.engine.containers.spec.mounts import check_mounted_files
-from sampan.engine.deploys.model import CancelMode, ProjectChanged
+from sampan.engine.deploys.change_run import ChangeRun
+from sampan.engine.deploys.model import ProjectChanged
 from sampan.engine.deploys.rollbacks.choice import HistoryEmpty
-from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.service import CLIENT_LOST, DeployService
 from sampan.engine.updates.project import get_service
 from sampan.errors import Conflict, NotFound

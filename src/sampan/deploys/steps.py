@@ -16,15 +16,14 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from sampan.engine.deploys.model import ChangeIntent, ChangeProgress
-from sampan.engine.deploys.references import (
+from sampan.deploys.model import ChangePlan, ChangeProgress
+from sampan.deploys.references import (
     collect_reachable,
     list_dependencies,
     list_linked,
     list_owners,
     map_units,
 )
-from sampan.engine.updates.history.changes import get_service
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
 
 MAX_ATTEMPTS = 3
@@ -89,13 +88,13 @@ def list_started(service: TargetService) -> list[TargetContainer]:
     ]
 
 
-def plan_steps(intent: ChangeIntent) -> dict[str, DeployStep]:
+def plan_steps(intent: ChangePlan) -> dict[str, DeployStep]:
     """Return all steps of a change by ID, each after the steps that it waits for."""
     return _StepPlanner(intent).plan()
 
 
 def list_next_steps(
-    intent: ChangeIntent,
+    intent: ChangePlan,
     steps: Mapping[str, DeployStep],
     progress: ChangeProgress,
     running: Collection[str],
@@ -122,7 +121,7 @@ def list_next_steps(
     return ready
 
 
-def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
+def _will_roll_back(intent: ChangePlan, progress: ChangeProgress) -> bool:
     """Return whether an automatic rollback will follow, provided that nothing new starts.
 
     That requires `can_roll_back`, and that no irreversible step was attempted: a removal of
@@ -130,9 +129,7 @@ def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
     service or a new migration, or a stop-first update that was not undone.
     """
     irreversible = {StepKind.REPLACE_RESOURCES.value}
-    remaining = {service.Name for service in intent.target.Services if service.Containers}
-    surplus = {old.Id for old in intent.entry.Removed if get_service(old) in remaining}
-    if not surplus.issuperset(intent.early_removals):
+    if intent.removes_orphans_early:
         irreversible.add(StepKind.REMOVE_CONFLICTS.value)
     for service in intent.target.Services:
         irreversible.add(StepKind.PRE_START.make_id(service.Name))
@@ -163,7 +160,7 @@ def _creates_after_update(service: TargetService) -> bool:
 
 
 class _StepPlanner:
-    def __init__(self, intent: ChangeIntent) -> None:
+    def __init__(self, intent: ChangePlan) -> None:
         self._intent = intent
         self._target = intent.target
         self._services = {service.Name: service for service in intent.target.Services}

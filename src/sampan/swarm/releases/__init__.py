@@ -1,0 +1,1 @@
+"""Atomic stacks: their stored releases, and the leader's deploys and rollbacks."""
