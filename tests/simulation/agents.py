@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import msgspec
 
 from sampan.lib.concurrency.clock import Clock
-from sampan.swarm.model import Node, Task
+from sampan.swarm.model import Node, Task, TaskBaseline
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
@@ -23,6 +23,15 @@ class Behaviour:
     runs_for_s: float | None = None
     ends: TaskState = TaskState.FAILED
     rejected: bool = False
+    is_ready: bool = True  # after `starts_s`; otherwise it fails then
+
+
+def _measure_baseline(task: Task) -> TaskBaseline | None:
+    """Answer the leader's request, if any. A task serves one site, named after its image."""
+    if task.baseline_request is None:
+        return None
+    sites = (task.spec.ContainerSpec.Image,)
+    return TaskBaseline(request_id=task.baseline_request.id, sites=sites, successful_sites=sites)
 
 
 class Agents(Reconciler[str]):
@@ -49,6 +58,9 @@ class Agents(Reconciler[str]):
             return []
         if self.tables.find(Node, task.node_id) is None:
             return []
+        if (baseline := _measure_baseline(task)) != task.status.baseline:
+            status = msgspec.structs.replace(task.status, baseline=baseline)
+            return [[Update(msgspec.structs.replace(task, status=status))]]
         due = self._next(task, self.behave(task))
         if due is None:
             return []
@@ -80,7 +92,8 @@ class Agents(Reconciler[str]):
             wanted = task.desired_state in {TaskState.RUNNING, TaskState.COMPLETE}
             return (since_ns, TaskState.STARTING) if wanted else None
         if state == TaskState.STARTING:
-            return since_ns + round(behaviour.starts_s * NANOS), TaskState.RUNNING
+            after = TaskState.RUNNING if behaviour.is_ready else TaskState.FAILED
+            return since_ns + round(behaviour.starts_s * NANOS), after
         if behaviour.runs_for_s is None:
             return None
         return since_ns + round(behaviour.runs_for_s * NANOS), behaviour.ends

@@ -21,6 +21,7 @@ from sampan.swarm.model import (
 )
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, Remove
+from sampan.wire.extensions.features import FEATURES
 from sampan.wire.services import ResourceAmounts
 from sampan.wire.swarm import NodeSpec, OrchestrationConfig, SwarmSpec
 from simulation.agents import Agents, Behaviour
@@ -97,6 +98,7 @@ class Swarm:
             architecture="x86_64",
             resources=ResourceAmounts(NanoCPUs=8 * NANOS, MemoryBytes=16 << 30),
             plugins=(NodePlugin(type="Network", name="overlay"),),
+            features=FEATURES,
         )
         nodes = [
             Node(

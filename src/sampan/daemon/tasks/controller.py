@@ -280,11 +280,9 @@ class ContainerController(BaseComponent):
             state = container.state
             if not (state.running or state.exit_code or self.task.baseline):
                 return
-            evidence = await watch.excerpts.describe(container)
-            if not state.running and state.exit_code:
-                raise TaskExited(state.exit_code, f"it exited while starting{evidence}") from error
+            failure = await watch.explain_failure(container, error.message)
             await self.shutdown()
-            raise Conflict(f"task {error.message}{evidence}") from error
+            raise failure from error
 
     async def measure_baseline(self, request: BaselineRequest) -> TaskBaseline:
         """Return the ports and the sites that the container serves."""

@@ -11,7 +11,7 @@ from typing import Self
 
 from msgspec.structs import asdict, replace
 
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.engine.containers.update_policy import ReplacePolicy, read_policy
 from sampan.engine.domains.routes import list_tcp_ports
 from sampan.engine.readiness.check import ReadinessRequirements, probe_baseline, select_probes
@@ -19,7 +19,9 @@ from sampan.engine.readiness.peers import has_outgoing_connection
 from sampan.engine.sites.checks import add_checks, find_probe_address
 from sampan.engine.updates.readiness import ReadinessWatch, list_successful
 from sampan.engine.updates.requirements import ServingBaseline
+from sampan.errors import Conflict, SampanError
 from sampan.lib.go.goduration import format_duration
+from sampan.swarm.agent.executor import TaskExited
 from sampan.swarm.model import BaselineRequest, Task, TaskBaseline
 from sampan.swarm.orchestrator.policies import get_protocol
 from sampan.swarm.task_settings import has_domain, read_durations_ns, read_settings
@@ -106,6 +108,19 @@ class TaskReadiness(ReadinessWatch, kw_only=True):
             sites=tuple(statuses),
             successful_sites=list_successful(statuses),
         )
+
+    async def explain_failure(self, container: Container, reason: str) -> SampanError:
+        """Return the task's error. Its first line, which alerts quote, has no container output."""
+        state = container.state
+        evidence = (await self.excerpts.describe(container)).removeprefix("; ")
+        lines = [f"task {reason}", *evidence.splitlines()]
+        if not state.running:
+            lines[0] = "it exited before it was ready"
+        elif state.health and state.health.status != HEALTH_HEALTHY:
+            lines.insert(0, "task didn't pass its health check in time")
+        text = "\n".join("".join(filter(str.isprintable, line)) for line in lines if line)
+        has_crashed = not state.running and state.exit_code
+        return TaskExited(state.exit_code, text) if has_crashed else Conflict(text)
 
     def _read_policy(self, container: Container) -> ReplacePolicy:
         return read_task_policy(self.task)

@@ -171,7 +171,7 @@ class TaskManager:
                     task=self.task.id,
                     name=self.task.name,
                     state=status.state.api_name,
-                    err=status.err,
+                    err=status.err.partition("\n")[0],
                 )
             )
         self.status = status

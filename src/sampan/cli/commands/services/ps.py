@@ -72,7 +72,7 @@ def format_task_name(task: Task, resolver: IdResolver) -> str:
 
 def _format_error(task: Task, *, no_trunc: bool) -> str:
     """Return the task's error in quotes, shortened unless `no_trunc`; "" if it has none."""
-    error = task["Status"].get("Err", "")
+    error = task["Status"].get("Err", "").partition("\n")[0]  # log lines may follow
     if not error:
         return ""
     return f'"{error if no_trunc else shorten(error, ERROR_WIDTH)}"'
