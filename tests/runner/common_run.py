@@ -18,7 +18,11 @@ from pathlib import Path
 
 import pytest
 
-TOGETHER = ("tests/integration/swarm/three_managers", "tests/integration/swarm/one_manager")
+TOGETHER = (
+    "tests/integration/swarm/three_managers",
+    "tests/integration/swarm/domains",
+    "tests/integration/swarm/one_manager",
+)
 WITH_IMAGES = ("tests/acceptance", "tests/integration/real_programs")
 LONG = (
     "tests/integration/updates/crashes",

@@ -164,11 +164,16 @@ def describe_task(task: Task, tables: Tables) -> RecordedFact:
         Kind=kind,
         Time=status.timestamp_ns / NANOS,
         What=summary,
-        Detail=location + (status.err and f": “{sanitize_line(status.err)}”"),
+        Detail=location + (status.err and f": “{_summarize_error(status.err)}”"),
         Container=task.name,
         ContainerId=status.container.container_id if status.container else "",
         Command=make_command("service ps --no-trunc", task.service_name),
     )
+
+
+def _summarize_error(error: str) -> str:
+    """Return a task's error without the log lines that follow a failed readiness check."""
+    return sanitize_line(error.partition("\n")[0])
 
 
 def _describe_latest(tasks: Iterable[Task], tables: Tables) -> RecordedFact:
@@ -192,7 +197,7 @@ def _explain_errors(tasks: Sequence[Task], tables: Tables) -> str:
     if unmet := explain_pending(tasks, tables):
         return sanitize_line(unmet.cause)
     errors = [(task.created_ns, task.status.err) for task in tasks if task.status.err]
-    return f"the last error was “{sanitize_line(max(errors)[1])}”" if errors else ""
+    return f"the last error was “{_summarize_error(max(errors)[1])}”" if errors else ""
 
 
 def _find_crash_loop(recent: Sequence[Task], tables: Tables) -> RecordedFact | None:
