@@ -27,6 +27,7 @@ from sampan.swarm.service_labels import get_proxy_protocol, preserves_source_ip
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import StoreCommit
 from sampan.swarm.store.tables import Tables
+from sampan.swarm.task_settings import has_domain
 from sampan.wire.extensions.swarm_sites import EntryPlan
 
 OVERLAY = "overlay"
@@ -187,7 +188,12 @@ class NetworkStates:
             address = find_address(task.networks, network.id)
             if node and node.data_path_addr and address:
                 address6 = find_address(task.networks, network.id, ipv6=True)
-                yield OverlayPeer(address=address, vtep=node.data_path_addr, address6=address6)
+                yield OverlayPeer(
+                    address=address,
+                    vtep=node.data_path_addr,
+                    address6=address6,
+                    has_domain=network.ingress and has_domain(task),
+                )
         nodes = self._index.nodes.get(network.id, {}).values() if network.ingress else ()
         for vtep, node in sorted(_map_by_vtep(nodes).items()):
             address = _strip_prefix(map_node_addresses(node)[network.id])

@@ -25,6 +25,7 @@ class OverlayPeer(msgspec.Struct, frozen=True, omit_defaults=True):
     vtep: str
     node: bool = False
     address6: str = ""
+    has_domain: bool = False  # a task that accepts ingress traffic only from nodes
 
 
 class OverlayService(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -206,6 +206,7 @@ class Overlays:
         ingress = next((state for state in effective.networks if state.ingress), None)
         endpoints = self._controller.list_endpoints(ingress.id) if ingress else {}
         problems = self._return_routes.sync(ingress, effective.mesh, endpoints)
+        problems += self._controller.ingress_filter.sync(ingress, effective.mesh, endpoints)
         return problems + self._mesh.apply(ingress, effective.mesh, effective.routes, force=force)
 
     def _compute_mtu(self, state: OverlayState) -> int:
