@@ -22,6 +22,7 @@ from typing import ClassVar, Self
 
 import msgspec
 
+from sampan.swarm.releases.record import ReleaseStatus, ReleaseTarget
 from sampan.swarm.states import NodeState, TaskState
 from sampan.wire.networks import IPAMView
 from sampan.wire.services import GenericResource, PortConfig, ResourceAmounts, ServiceSpec, TaskSpec
@@ -472,14 +473,19 @@ class DomainRestriction(Object, frozen=True, kw_only=True, omit_defaults=True):
     config: str = ""
 
 
-KINDS: tuple[type[Object], ...] = (
-    Cluster,
-    Node,
-    Service,
-    Task,
-    Network,
-    Secret,
-    Config,
-    Volume,
-    DomainRestriction,
-)
+class Release(Object, frozen=True, kw_only=True, omit_defaults=True):
+    """An entry of an atomic stack's history. Its unique name admits one change at a time."""
+
+    KIND = "release"
+
+    stack: str
+    number: int
+    target: ReleaseTarget
+    status: ReleaseStatus
+
+    @property
+    def unique_name(self) -> str | None:
+        return f"{self.stack}/{self.number}"
+
+
+KINDS = (Cluster, Node, Service, Task, Network, Secret, Config, Volume, Release)
