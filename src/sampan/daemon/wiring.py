@@ -124,6 +124,7 @@ class Daemon:
         subsystems = await start_subsystems(core, stack)
         stack.push_async_callback(core.background.aclose)
 
+        stack.enter_context(core.shared["live"].killed_processes.listen())
         containers = self._make_containers(core, subsystems)
         host_sockets = await open_sockets(core, containers.sockets)
         await _block_unrestored(core)

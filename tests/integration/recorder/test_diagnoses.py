@@ -2,6 +2,7 @@
 
 import json
 import re
+from pathlib import Path
 
 import pytest
 
@@ -286,6 +287,21 @@ def test_shell_without_input(engine, name):
     story = await_note(engine, name, "stdin")
     assert """From the image's CMD: ["sh"]""" in story
     assert "Start it again" not in story
+
+
+def is_in_host_namespaces():
+    has_host_network = Path("/proc/sys/net/core/netdev_max_backlog").exists()
+    inodes = [Path("/proc/self/ns", kind).stat().st_ino for kind in ("pid", "user")]
+    return has_host_network and inodes == [0xEFFFFFFC, 0xEFFFFFFD]
+
+
+@pytest.mark.skipif(not is_in_host_namespaces(), reason="a nested engine gets no task statistics")
+@pytest.mark.parametrize(("ending", "is_left"), [("true", True), ("kill $!; wait", False)])
+def test_a_process_left_in_the_background_is_named(engine, name, ending, is_left):
+    script = f"/bin/sleep 600 & until grep -q sleep /proc/$!/comm; do :; done; {ending}"
+    engine.docker("run", "--name", name, BUSYBOX, "sh", "-c", script)
+    story = engine.sampan("why", name).stdout
+    assert ("left sleep in the background" in story) == is_left, story
 
 
 def test_missing_health_check_program(engine, name):

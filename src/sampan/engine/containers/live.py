@@ -16,6 +16,8 @@ from msgspec import Struct
 from sampan.engine.containers.run.starts import StartTracker
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
+from sampan.lib.units import NANOS
+from sampan.linux.killed_processes import KilledProcesses
 from sampan.runtime.task import ContainerTask
 
 if TYPE_CHECKING:
@@ -27,6 +29,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 _MAX_CREATED_SOURCES = 256
+_MAX_LEFT_BEHIND = 256
 
 
 class NotRunning(Conflict):
@@ -51,9 +54,9 @@ class LiveContainers:
     def __init__(self) -> None:
         self.starts = StartTracker()
         self.tasks: dict[ContainerId, ContainerTask] = {}
-        # Awaited before a run gets a signal that is meant to stop it; they must not raise.
         # Runs that an earlier release started with an egress label: their pids by container ID.
         self.unenforced_egress: dict[str, int] = {}
+        # Awaited before a run gets a signal that is meant to stop it; they must not raise.
         self.stop_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
         # Awaited before a client's `stop`, `kill` or `rm` acts; they must not raise.
         self.stop_request_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
@@ -65,6 +68,9 @@ class LiveContainers:
         self.load_diagnoser: Callable[[], SymptomExaminer] | None = None  # set by the wiring
         # The bind sources that were missing at a start, and that the engine therefore created.
         self.created_sources: deque[str] = deque(maxlen=_MAX_CREATED_SOURCES)
+        self.killed_processes = KilledProcesses()
+        # The background programs that recent runs left behind, with each run's start time.
+        self.left_behind: deque[tuple[ContainerId, int, list[str]]] = deque(maxlen=_MAX_LEFT_BEHIND)
         self._exits: _Waiters = {}
         self._removals: _Waiters = {}
         self._attached: _Waiters = {}
@@ -83,6 +89,17 @@ class LiveContainers:
         """Await the stop observers, which drain traffic from a container that is about to stop."""
         for observer in self.stop_observers:
             await observer(identifier)
+
+    def record_left_behind(self, container: "Container", exited_ns: int) -> None:
+        """Remember the processes that died with the main process of a run that has just ended."""
+        state = container.state
+        if programs := self.killed_processes.list_children(state.pid, exited_ns - NANOS):
+            self.left_behind.append((container.id, state.started_ns, programs))
+
+    def list_left_behind(self, container: "Container") -> list[str]:
+        """Return the background programs that the container's last run is known to have left."""
+        run = container.id, container.state.started_ns
+        return next((entry[2] for entry in self.left_behind if entry[:2] == run), [])
 
     def find_diagnoser(self) -> "SymptomExaminer | None":
         """Return the diagnoser, or None if its modules cannot be loaded."""

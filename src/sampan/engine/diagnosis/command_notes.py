@@ -60,7 +60,14 @@ def describe_early_exit(evidence: ContainerEvidence) -> Iterator[EvidenceNote]:
         return
     container = evidence.container
     config = container.config
-    if config.ExposedPorts or container.host.RestartPolicy.Name in {"always", "unless-stopped"}:
+    if evidence.left_behind:
+        programs = ", ".join(filter(is_plain_program, evidence.left_behind[:3])) or "a process"
+        yield EvidenceNote(
+            "exit",
+            f"its main process exited right after the start and left {programs} in the "
+            "background, which was killed with the container",
+        )
+    elif config.ExposedPorts or container.host.RestartPolicy.Name in {"always", "unless-stopped"}:
         yield EvidenceNote(
             "exit",
             "its main process exited right after the start, which stops the container and "

@@ -98,7 +98,12 @@ class Diagnoser(ContainerOperation, kw_only=True):
         """Collect the evidence that the symptom calls for."""
         state = container.state
         uptime_s = ((now_ns() if state.pid else state.finished_ns) - state.started_ns) / NANOS
-        evidence = ContainerEvidence(container=container, symptom=symptom, uptime_s=uptime_s)
+        evidence = ContainerEvidence(
+            container=container,
+            symptom=symptom,
+            uptime_s=uptime_s,
+            left_behind=self.live.list_left_behind(container),
+        )
         if symptom.kind is SymptomKind.STOP_TIMED_OUT:
             is_ignored = await self.workers.run(is_signal_ignored, container, symptom.stop_signal)
             return replace(evidence, ignores_stop_signal=is_ignored)

@@ -102,6 +102,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
     resolvable_names: Collection[str] = ()
     counters: TcpCounters | None = None
     host_listening: ListeningPorts | None = None
+    left_behind: Sequence[str] = ()  # programs that were killed when the main process exited
     dropped_operator: str = ""  # where Compose cut the command
     final_message: str = ""  # the last log message before the application's own error exit
 

@@ -13,13 +13,13 @@ from ipaddress import IPv4Address
 from msgspec import Struct
 
 from sampan.linux import namespaces
+from sampan.linux.net.generic_netlink import GENERIC_HEADER, NETLINK_GENERIC, resolve_family
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import (
     ACK,
     NetlinkError,
     Request,
     attr,
-    attributes,
     create_simple_link,
     nest,
     u32,
@@ -27,13 +27,7 @@ from sampan.linux.net.rtmessages import (
 
 OVERHEAD_BYTES = 80  # over IPv6; 60 over IPv4
 
-_NETLINK_GENERIC = 16
-_CONTROL = 16
-_GET_FAMILY = 3
-_FAMILY_ID = 1
-_FAMILY_NAME = 2
 _SET_DEVICE = 1
-_GENERIC = struct.Struct("=BBH")  # command, version, reserved
 _IFNAME = 2
 _PRIVATE_KEY = 3
 _FLAGS = 5
@@ -96,12 +90,9 @@ def configure(
     packed_peers += [
         nest(0, attr(_PEER_KEY, peer_key) + u32(_PEER_FLAGS, _REMOVE)) for peer_key in removed_keys
     ]
-    with Netlink(_NETLINK_GENERIC) as netlink:
-        header = _GENERIC.pack(_GET_FAMILY, 1, 0)
-        request = Request(_CONTROL, 0, header + attr(_FAMILY_NAME, b"wireguard\0"))
-        device = dict(attributes(netlink.query(request)[0], _GENERIC.size))
-        family = struct.unpack("=H", device[_FAMILY_ID])[0]
-        body = _GENERIC.pack(_SET_DEVICE, 1, 0) + attr(_IFNAME, name.encode() + b"\0")
+    with Netlink(NETLINK_GENERIC) as netlink:
+        family = resolve_family(netlink, "wireguard")
+        body = GENERIC_HEADER.pack(_SET_DEVICE, 1, 0) + attr(_IFNAME, name.encode() + b"\0")
         settings = attr(_PRIVATE_KEY, key) + attr(_LISTEN_PORT, struct.pack("=H", port))
         settings += u32(_FLAGS, _REPLACE_PEERS) if replace_peers else b""
         netlink.execute(Request(family, ACK, body + settings))

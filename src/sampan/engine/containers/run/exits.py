@@ -85,6 +85,8 @@ class ExitHandler(ContainerOperation, kw_only=True):
             if task and is_recorded and status.code and not (is_requested or status.oom_killed):
                 symptom = Symptom(SymptomKind.EXITED, status.code)
                 run_exit = replace(run_exit, diagnosis=await self.live.diagnose(previous, symptom))
+            elif task and not (status.code or is_requested):
+                self.live.record_left_behind(previous, status.exited_ns)
             with span("end.commit"):
                 updated, saved = await self._commit(
                     previous, status, decision, in_memory=auto_remove
