@@ -11,7 +11,7 @@ a rollback needs counts as having a container, since no prune reclaims it.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -93,21 +93,20 @@ class DiskUsageMeter(StoreUser, kw_only=True):
         First has the sweeper review the images in the trash.
         """
         self.sweeper.sweep_images()
-        layers = [
-            LAYER_PREFIX + snapshot.key for snapshot in self.snapshots.walk() if snapshot.committed
-        ]
+        layers = [LAYER_PREFIX + key for key in self.snapshots.list_committed()]
         return Counter(
             {layer: self.measure_part(layer) for layer in layers} | self.content.measure_all()
         )
 
     def _fill_image_rows(
-        self, summaries: Iterable[ImageSummary], sizes: Counter[str], needed_ids: set[str]
+        self, summaries: Sequence[ImageSummary], sizes: Counter[str], needed_ids: set[str]
     ) -> list[ImageSummary]:
         """Fill in each image's disk space, and the part that it shares with other listed images.
 
         An image in `needed_ids` counts at least one container. Removed images are left out.
         """
-        rows_with_parts = [(row, self.images.uses.list_parts([row.Id])) for row in summaries]
+        parts_by_id = self.images.uses.map_parts(row.Id for row in summaries)
+        rows_with_parts = [(row, parts_by_id[row.Id]) for row in summaries]
         ref_counts = Counter(part for _, parts in rows_with_parts for part in parts)
         return [
             msgspec.structs.replace(

@@ -116,6 +116,11 @@ class ImageRows:
         query = "SELECT 1 FROM images WHERE parent = ? LIMIT 1"
         return bool(self._database.query(query, (image_id,)))
 
+    def list_parents(self, image_ids: Collection[str]) -> set[Digest]:
+        """Return those of the images that have children."""
+        query = "SELECT parent FROM images WHERE parent IN (SELECT value FROM json_each(?))"
+        return {parent for (parent,) in self._database.query(query, (json.dumps([*image_ids]),))}
+
     def list_ids(self) -> set[Digest]:
         """Return the ids of all images, without reading their configs."""
         return {image_id for (image_id,) in self._database.query("SELECT id FROM images")}

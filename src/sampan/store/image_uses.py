@@ -82,6 +82,11 @@ class ImageUses:
         with self._synced():
             return self._list_parts(keys)
 
+    def map_parts(self, keys: Iterable[str]) -> dict[str, set[str]]:
+        """Return the parts of each of these images; an unknown image has none."""
+        with self._synced():
+            return {key: self._list_parts([key]) for key in keys}
+
     def list_visible(self) -> set[str]:
         """Return the ids of all images except unnamed build steps."""
         with self._synced():

@@ -113,6 +113,10 @@ class SnapshotRows:
         rows = self._read_chain(key)
         return Usage(sum(row[4] for row in rows), sum(row[5] for row in rows))
 
+    def list_committed(self) -> list[str]:
+        """Return the keys of all committed snapshots."""
+        return [key for (key,) in self._database.query("SELECT key FROM snapshots WHERE committed")]
+
     def walk(self) -> Iterator[Snapshot]:
         """Yield all snapshots, oldest first."""
         rows = self._database.query("SELECT * FROM snapshots ORDER BY created_ns")

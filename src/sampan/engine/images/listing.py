@@ -118,6 +118,7 @@ class ImageListing(StoreUser, kw_only=True):
             images_by_id = self.images.list()
         else:
             images_by_id = self.images.get_many(self.images.uses.list_visible())
+        parent_ids = self.images.list_parents([image.id for image in images_by_id])
         secondary_ids = self.images.root_manifests.list_secondary_images()
         other_platforms = self.images.root_manifests.map_other_platforms()
         listed = [
@@ -128,9 +129,7 @@ class ImageListing(StoreUser, kw_only=True):
             if image.id not in secondary_ids
             and matches(image)
             and (selected := _select_names(image, *names, filters)) is not None
-            and (
-                all_ or selected.tags or selected.digests or not self.images.has_children(image.id)
-            )
+            and (all_ or selected.tags or selected.digests or image.id not in parent_ids)
         ]
         return [summarize(item) for item in listed], listed
 

@@ -17,6 +17,7 @@ _RFC3339 = compile_lazily(
     r"(\d{4})-(\d\d)-(\d\d)(?:[Tt ](\d\d)(?::(\d\d)(?::(\d\d)(?:\.(\d{1,9})\d*)?)?)?)?"
     r"(Z|z|[+-]\d\d:\d\d)?"
 )
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def now_ns() -> int:
@@ -31,9 +32,7 @@ def format_ns(time_ns: int, *, fixed: bool = False) -> str:
     if time_ns == 0:
         return ZERO_TIME
     seconds, fraction = divmod(time_ns, NANOS)
-    base = (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)).strftime(
-        "%Y-%m-%dT%H:%M:%S"
-    )
+    base = (_EPOCH + timedelta(seconds=seconds)).isoformat().removesuffix("+00:00")
     digits = f"{fraction:09d}"
     if not fixed:
         digits = digits.rstrip("0")
