@@ -13,7 +13,7 @@ from sampan.engine.backups.patterns import is_pattern
 from sampan.engine.backups.sources import KERNEL_TREES, EngineData, is_within, list_sources
 from sampan.errors import InvalidArgument
 from sampan.lib.cron import parse_schedule
-from sampan.wire.extensions.labels import normalize_duration
+from sampan.wire.extensions.label_values import normalize_duration
 
 
 def merge_settings(stored: BackupSettings, overrides: Mapping[str, object]) -> BackupSettings:

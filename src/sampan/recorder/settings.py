@@ -7,7 +7,7 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.units import parse_size_bytes
-from sampan.wire.extensions.labels import normalize_duration
+from sampan.wire.extensions.label_values import normalize_duration
 
 _DEFAULTS = {"keep": "30d", "max": "50m", "calm": "5m"}
 

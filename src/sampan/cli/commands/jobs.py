@@ -26,7 +26,7 @@ from sampan.rpc import jobs
 from sampan.rpc.jobs import JobRun, JobSelector, RunReply, RunSelector
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.protobuf import Message
-from sampan.wire.extensions.labels import normalize_duration
+from sampan.wire.extensions.label_values import normalize_duration
 
 _LABEL_FLAG = Flag("--label list", "Only jobs with this label: key or key=value")
 _RUN_FLAG = Flag("--run string", "The run's number or id (default: the latest)")

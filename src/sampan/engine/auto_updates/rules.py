@@ -16,12 +16,11 @@ from sampan.lib.concurrency.clock import is_in_future
 from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
 from sampan.oci.digest import Digest
 from sampan.oci.tags import compile_rule
+from sampan.wire.extensions.label_values import WINDOW, normalize_duration
 from sampan.wire.extensions.labels import (
     COOLDOWN,
     UPDATE,
     UPDATE_WINDOW,
-    WINDOW,
-    normalize_duration,
 )
 
 

@@ -11,7 +11,8 @@ from sampan.engine.containers.kinds import choose_kind
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.units import NANOS, parse_size_bytes
-from sampan.wire.extensions.labels import TRASH, normalize_duration, read_labels
+from sampan.wire.extensions.label_values import normalize_duration
+from sampan.wire.extensions.labels import TRASH, read_labels
 
 CONTAINER = "container"
 VOLUME = "volume"

@@ -9,7 +9,6 @@ value is left unchanged, and `check_labels` reports it.
 from collections.abc import Callable, Iterable, Mapping
 
 from sampan.errors import InvalidArgument
-from sampan.lib.go.goduration import UNITS_NS, format_duration, parse_duration_ns
 from sampan.lib.records import LightRecord
 from sampan.lib.text.lazy_regex import compile_lazily
 from sampan.wire.extensions.domain_names import (
@@ -22,6 +21,13 @@ from sampan.wire.extensions.domain_names import (
     normalize_login,
     normalize_object_name,
     normalize_object_names,
+)
+from sampan.wire.extensions.label_values import (
+    check_path,
+    check_pattern,
+    normalize_duration,
+    normalize_paths,
+    normalize_window,
 )
 
 COMPOSE_PREFIX = "com.docker.compose."
@@ -70,7 +76,6 @@ NETWORK = "network"
 SERVICE = "service"
 TASK = "service's container"
 BOOLEAN_VALUES = ("true", "false")
-WINDOW = compile_lazily(r"([01]?\d|2[0-3]):([0-5]\d)-([01]?\d|2[0-3]|24(?=:00)):([0-5]\d)")
 
 # For each access control label: its letters for fuzzy matching, and keywords that suggest it.
 _ACCESS_LABEL_HINTS = {
@@ -87,58 +92,6 @@ _SYNONYMS = {
     "postgresql": "postgres",
     "mongo": "mongodb",
 }
-_DURATION_UNITS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
-# A lone "M" is left unchanged: it may mean months.
-_UNIT = compile_lazily(
-    r"(?i) *(ms|sec(?:ond)?s?|min(?:ute)?s?|h(?:ou)?rs?|days?|weeks?|[shdw]|(?-i:m)) *"
-)
-
-
-def normalize_duration(text: str) -> str:
-    """Normalize a duration such as "3 days" or "1h 30min" to Go's syntax.
-
-    Text in Go's syntax is returned unchanged. Raises ValueError, also for a negative duration.
-    """
-    abbreviated = _UNIT.sub(
-        lambda unit: "ms" if unit[1].lower() == "ms" else unit[1][0].lower(), text
-    )
-    duration_ns = parse_duration_ns(abbreviated.replace("-", "?"), _DURATION_UNITS_NS)
-    return (
-        text if abbreviated == text and not set(text) & set("dw") else format_duration(duration_ns)
-    )
-
-
-def _normalize_window(text: str) -> str:
-    """Normalize an `HH:MM-HH:MM` window, removing spaces and replacing an en dash; "" is valid.
-
-    Raises ValueError if it is malformed or both ends are equal.
-    """
-    normalized = "".join(text.split()).replace("\N{EN DASH}", "-")
-    if normalized and (not WINDOW.fullmatch(normalized) or len(set(normalized.split("-"))) == 1):
-        raise ValueError(text)
-    return normalized
-
-
-def _check_pattern(text: str) -> str:
-    """Return the text if it has the form `/REGEX/`, without compiling it. Raises ValueError."""
-    if len(text) < 3 or not text[0] == text[-1] == "/":
-        raise ValueError(text)
-    return text
-
-
-def _check_path(text: str) -> str:
-    """Return the text if it is a printable absolute path without spaces. Raises ValueError."""
-    if not (text.startswith("/") and text.isprintable() and " " not in text):
-        raise ValueError(text)
-    return text
-
-
-def _normalize_paths(text: str) -> str:
-    """Strip comma-separated paths and drop empty ones. Raises ValueError for a relative path."""
-    paths = [path.strip() for path in text.split(",") if path.strip()]
-    if not all(path.startswith("/") for path in paths):
-        raise ValueError(text)
-    return ",".join(paths)
 
 
 def _check_dump(text: str) -> str:
@@ -187,8 +140,8 @@ _EGRESS_SYNTAX = (
 _SITE_TYPES = (CONTAINER, TASK, SERVICE)
 KNOWN_LABELS: Mapping[str, KnownLabel] = {
     HEALTH_ON_FAILURE: KnownLabel((CONTAINER, TASK), HEALTH_ACTIONS),
-    UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), _check_pattern, "/REGEX/"),
-    UPDATE_WINDOW: KnownLabel((CONTAINER,), (), _normalize_window, "a window such as 02:00-05:00"),
+    UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), check_pattern, "/REGEX/"),
+    UPDATE_WINDOW: KnownLabel((CONTAINER,), (), normalize_window, "a window such as 02:00-05:00"),
     COOLDOWN: _CONTAINER_DURATION,
     f"{UPDATE_SETTING}order": KnownLabel((CONTAINER,), ("rolling", "stop-first", "atomic")),
     f"{UPDATE_SETTING}on-failure": KnownLabel((CONTAINER,), ("stop", "rollback")),
@@ -201,7 +154,7 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
     EGRESS: KnownLabel((CONTAINER, TASK), (), str, _EGRESS_SYNTAX, restricts_access=True),
     MISPLACED: KnownLabel((CONTAINER,), normalize=str),
     DOMAIN: KnownLabel(_SITE_TYPES, (), normalize_domains, DOMAIN_SYNTAX, is_strict=True),
-    DOMAIN_CHECK: KnownLabel(_SITE_TYPES, ("false",), _check_path, "a path such as /healthz"),
+    DOMAIN_CHECK: KnownLabel(_SITE_TYPES, ("false",), check_path, "a path such as /healthz"),
     DOMAIN_KEEPALIVE: KnownLabel((CONTAINER,), BOOLEAN_VALUES),
     DOMAIN_PROTOCOL: KnownLabel(_SITE_TYPES, PROTOCOLS, is_strict=True),
     DOMAIN_REDIRECT: KnownLabel(_SITE_TYPES, (), normalize_hostnames, NAMES_SYNTAX, is_strict=True),
@@ -222,7 +175,7 @@ KNOWN_LABELS: Mapping[str, KnownLabel] = {
         "sqlite:FILE, or a command",
     ),
     BACKUP_EXCLUDE: KnownLabel(
-        (CONTAINER, TASK), (), _normalize_paths, "comma-separated absolute paths"
+        (CONTAINER, TASK), (), normalize_paths, "comma-separated absolute paths"
     ),
     BACKUP_TEST: KnownLabel((CONTAINER,), BOOLEAN_VALUES),
     BACKUP_RESTORE_TEST: KnownLabel((CONTAINER, VOLUME, NETWORK), normalize=str),

@@ -5,7 +5,7 @@ import time
 from contextlib import suppress
 
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.wire.extensions.labels import normalize_duration
+from sampan.wire.extensions.label_values import normalize_duration
 
 TIME_FORMATS_HINT = "write 12h, 7 days, 03:00, yesterday, 26 Dec 20:12 or 2026-12-26T20:12"
 _MONTHS = "january february march april may june july august september october november december"
