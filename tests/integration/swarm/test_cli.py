@@ -194,7 +194,7 @@ def test_a_stack_with_a_predictable_error_changes_nothing(swarm, tmp_path):
     assert "port 48091 is published on all addresses of every node" in done.stderr
     assert "no effect" not in done.stderr
     mistakes = {
-        "org.sampan.domain has no effect": {"labels": {"org.sampan.domain": "a.example"}},
+        "no wildcards": {"labels": {"org.sampan.domain": "*.a.example"}},
         "a range of published ports": {"ports": ["48093-48094:80"]},
         "absent not found": {"secrets": ["absent"]},
         "already in use by service 'shop_a'": {"ports": ["48092:80"]},

@@ -48,6 +48,7 @@ class Swarm:
     def __init__(self, wires, root):
         self.wires = wires
         self.mesh = ()
+        self.routes = ()
         self.hosts = [Host(wires, number, root / f"host{number}") for number in range(3)]
         near, far, _ = wires.addresses
         self.front = OverlayState(
@@ -78,7 +79,7 @@ class Swarm:
         """Tell one host, and return its problems."""
         own = {"node_address": f"{host.ingress}/24"}
         states = tuple(replace(state, **own) if state.ingress else state for state in networks)
-        topology = Topology(host.vtep, 4789, states, self.mesh)
+        topology = Topology(host.vtep, 4789, states, self.mesh, self.routes)
         return await host.service.apply(topology, force=force)
 
     async def tell(self, *networks, force=False):

@@ -1,6 +1,5 @@
 import pytest
 
-from sampan.errors import InvalidArgument
 from sampan.wire.extensions.domain_names import normalize_domains, parse_domains
 from sampan.wire.extensions.labels import DOMAIN, SERVICE, TASK, check_labels, drop_inherited
 
@@ -35,9 +34,8 @@ def test_invalid_domains_are_refused(text):
 
 
 @pytest.mark.parametrize("place", [SERVICE, TASK])
-def test_services_of_a_swarm_are_refused(place):
-    with pytest.raises(InvalidArgument, match=f"{DOMAIN} has no effect on a service"):
-        check_labels({DOMAIN: "a.example"}, place)
+def test_services_of_a_swarm_are_accepted(place):
+    assert check_labels({DOMAIN: "a.example"}, place) == []
 
 
 def test_a_container_never_inherits_the_domain_label_of_its_image():
