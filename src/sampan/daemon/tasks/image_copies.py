@@ -1,25 +1,30 @@
 """Keep a copy of every built image that the swarm needs on this manager.
 
 An image that no registry has would otherwise be lost with the manager that built it. Copies are
-made one at a time, and nothing waits for them. A failure is logged once and retried.
+made one at a time, and no deploy depends on them. A failure is logged once and retried.
 """
 
 import asyncio
 import logging
+from collections.abc import Iterable
 from contextlib import suppress
 
-from sampan.daemon.tasks.image_layers import LayerQuery
+from sampan.daemon.tasks.image_layers import DESCRIBE_IMAGE, LayerQuery
 from sampan.daemon.tasks.images import SharedImages
+from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.swarm.concurrency import run_until_first
-from sampan.swarm.model import Task
+from sampan.swarm.model import Node, Task
+from sampan.swarm.node.role_factories import ManagerContext
 from sampan.swarm.retained_images import list_retained_images
+from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
 
 log = logging.getLogger(__name__)
 
 MIN_INTERVAL_S = 0.5  # batches the changes of a deploy
 RETRY_INTERVAL_S = 5.0
+SECOND_COPY_TIMEOUT_S = 60.0
 CHECK_INTERVAL_S = 300.0  # a user may remove an image
 
 
@@ -64,3 +69,31 @@ class ImageCopies:
             if image_id not in self._failures:
                 log.warning(fields("image.not_copied", id=image_id, why=failures[image_id]))
         self._failures = failures
+
+
+async def await_second_copies(context: ManagerContext, image_ids: Iterable[str]) -> bool:
+    """Wait up to a minute until two managers have each retained image; return whether they do.
+
+    Returns True at once if only one manager is up.
+    """
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SECOND_COPY_TIMEOUT_S):
+            for image_id in image_ids:
+                while not await _has_second_copy(context, image_id):  # noqa: ASYNC110 - remote
+                    await asyncio.sleep(MIN_INTERVAL_S)
+            return True
+    return False
+
+
+async def _has_second_copy(context: ManagerContext, image_id: str) -> bool:
+    addresses = [
+        node.manager.addr
+        for node in context.store.tables.all(Node)
+        if node.manager and node.status.state != NodeState.DOWN
+    ]
+    copies = 0
+    for address in addresses:
+        with suppress(SampanError):
+            await context.client.call(address, DESCRIBE_IMAGE, LayerQuery(image=image_id))
+            copies += 1
+    return copies > 1 or len(addresses) < 2
