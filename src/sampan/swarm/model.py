@@ -8,6 +8,7 @@
     secret, config    payloads for tasks
     volume   n        the location of a volume that moves with its task
     restriction  n    an access control of a domain, which outlasts its service
+    release  n        a deploy or rollback of an atomic stack
 
 Ids are 25 base-36 characters. `version` is the store's revision of the last write: a write must
 name the version that was read. Times are nanoseconds since 1970, durations nanoseconds. The specs
@@ -488,4 +489,4 @@ class Release(Object, frozen=True, kw_only=True, omit_defaults=True):
         return f"{self.stack}/{self.number}"
 
 
-KINDS = (Cluster, Node, Service, Task, Network, Secret, Config, Volume, Release)
+KINDS = (Cluster, Node, Service, Task, Network, Secret, Config, Volume, Release, DomainRestriction)
