@@ -45,11 +45,16 @@ def check_references(tables: Tables, spec: ServiceSpec, *, service_id: str = "")
     Raises FailedPrecondition if the spec needs an ingress network and there is none, and
     InvalidArgument for a domain that can't be served.
     """
+    check_files_exist(tables, spec)
+    others = (service for service in tables.all(Service) if service.id != service_id)
+    check_published_ports(tables, spec, others)
+
+
+def check_files_exist(tables: Tables, spec: ServiceSpec) -> None:
+    """Raise as `check_references` does for the secrets and configs of tasks and domains."""
     if spec.TaskTemplate.ContainerSpec is not None:
         _check_files(tables, spec.TaskTemplate.ContainerSpec)
     check_domain_files(tables, spec)
-    others = (service for service in tables.all(Service) if service.id != service_id)
-    check_published_ports(tables, spec, others)
 
 
 def check_published_ports(tables: Tables, spec: ServiceSpec, others: Iterable[Service]) -> None:
