@@ -48,6 +48,10 @@ class CancelMode(StrEnum):
     DISCARD = "discard"  # `rollback --now`: as YIELD, but hooks and running updates are ended
     ABORT = "abort"  # a user stops the project: running updates are undone too
 
+    def is_stronger_than(self, other: "CancelMode") -> bool:
+        modes = list(CancelMode)
+        return modes.index(self) > modes.index(other)
+
 
 class ChangeProgress(Struct, kw_only=True):
     """The steps that a change has taken, by their IDs. Only its `StepRunner` modifies it."""

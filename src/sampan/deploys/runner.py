@@ -177,8 +177,7 @@ class StepRunner(ABC, Generic[Plan]):
         """
         while mode is CancelMode.DISCARD and self._interruptible:
             self._interruptible.pop().reschedule(0)
-        strength = list(CancelMode).index
-        if strength(mode) <= strength(self.progress.cancel):
+        if not mode.is_stronger_than(self.progress.cancel):
             return
         self.progress.cancel = mode
         self.progress.cancel_reason = reason

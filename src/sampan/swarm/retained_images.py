@@ -2,6 +2,7 @@
 
 from sampan.swarm.control.image_ids import get_container
 from sampan.swarm.model import Service
+from sampan.swarm.releases.history import list_images
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.task_settings import is_atomic
 
@@ -18,5 +19,7 @@ def list_retained_images(tables: Tables) -> dict[str, str]:
     for service in tables.all(Service):
         if service.previous_spec:
             images.setdefault(get_container(service.previous_spec).ImageID, "")
+    for image_id in list_images(tables):
+        images.setdefault(image_id, "")
     images.pop("", None)
     return images

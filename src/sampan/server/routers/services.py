@@ -1,4 +1,4 @@
-"""/services and /tasks, with their logs."""
+"""/services and /tasks, with their logs, and the routes of atomic stacks."""
 
 from functools import partial
 from typing import TYPE_CHECKING
@@ -9,6 +9,7 @@ from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.hijack import choose_content_type
 from sampan.server.routers.container_io import parse_tail, read_timestamp_ns
+from sampan.server.routers.stacks import StackRouter
 from sampan.server.routers.swarm import Swarm, read_version
 from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.services import ServiceSpec, StackCheck
@@ -76,6 +77,7 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
         json_route("GET /tasks", lambda call: swarm.control.tasks.list(call.filters())),
         json_route("GET /tasks/{id}", lambda call: swarm.control.tasks.inspect(call.subject)),
         EngineRoute("GET", "/tasks/{id}/logs", partial(send_logs, is_task=True)),
+        *StackRouter(swarm).routes(),
     ]
 
 

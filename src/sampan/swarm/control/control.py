@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from sampan.lib.concurrency.clock import SystemClock
 from sampan.swarm.control.cluster import Clusters, ClusterSettings
 from sampan.swarm.control.files import make_configs, make_secrets
 from sampan.swarm.control.image_ids import FindImage
@@ -9,6 +10,7 @@ from sampan.swarm.control.logs import Logs, LogSource
 from sampan.swarm.control.networks import SwarmNetworks
 from sampan.swarm.control.nodes import ManagerStates, Nodes
 from sampan.swarm.control.services import SwarmServices
+from sampan.swarm.control.stacks import SwarmStacks
 from sampan.swarm.control.tasks import Tasks
 from sampan.swarm.store.interface import Store
 
@@ -29,6 +31,7 @@ class ManagerApi:
         self.cluster = Clusters(store, settings)
         self.nodes = Nodes(store, managers)
         self.services = SwarmServices(store, random_name, find_image)
+        self.stacks = SwarmStacks(store, SystemClock(), managers, find_image)
         self.tasks = Tasks(store)
         self.secrets = make_secrets(store)
         self.configs = make_configs(store)

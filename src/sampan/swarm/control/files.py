@@ -20,6 +20,7 @@ from sampan.swarm.control.revisions import ContentUpdate, Item
 from sampan.swarm.control.rpc_errors import RpcAlreadyExists, RpcInvalidArgument, RpcUnknown
 from sampan.swarm.domains.files import list_domain_file_ids
 from sampan.swarm.model import Config, Secret, Service, generate_id
+from sampan.swarm.releases.history import check_not_in_history
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
 from sampan.wire.swarm import ConfigSpec, SecretSpec
@@ -113,6 +114,7 @@ class SwarmFiles(Generic[Item, Spec, View]):
                 f"{item.KIND} '{item.spec.Name}' is in use by the following "
                 f"service{'s' if len(names) > 1 else ''}: {', '.join(names)}"
             )
+        check_not_in_history(self._store.tables, item)
         await remove_object(self._store, item)
 
     def _get(self, reference: str) -> Item:

@@ -14,7 +14,7 @@ from sampan.swarm.model import Task
 from sampan.swarm.orchestrator.tasks import is_desired
 from sampan.wire.services import ServiceContainer, ServiceSpec
 
-_STACK_LABEL = "com.docker.stack.namespace"
+STACK_LABEL = "com.docker.stack.namespace"
 
 
 class ManagerImage(Struct, frozen=True, kw_only=True):
@@ -38,9 +38,9 @@ def implies_refresh(stored: ServiceSpec, request: ServiceSpec, *, has_credential
     - `service update --image` with an unchanged name sends the stored spec. So does `service scale`
       with an unchanged count, but only `service update` says which registry credentials to use.
     """
-    if _STACK_LABEL in (request.Labels or {}) and not request.TaskTemplate.Runtime:
+    if STACK_LABEL in (request.Labels or {}) and not request.TaskTemplate.Runtime:
         return True
-    return has_credentials and _with_image_id(request, get_container(stored).ImageID) == stored
+    return has_credentials and with_image_id(request, get_container(stored).ImageID) == stored
 
 
 def set_initial_image_id(spec: ServiceSpec, image: ManagerImage | None) -> ServiceSpec:
@@ -48,7 +48,7 @@ def set_initial_image_id(spec: ServiceSpec, image: ManagerImage | None) -> Servi
 
     Used for a new service, and when the image name changes.
     """
-    return _with_image_id(spec, image.id if image and not image.is_in_registry else "")
+    return with_image_id(spec, image.id if image and not image.is_in_registry else "")
 
 
 def update_image_id(
@@ -68,7 +68,7 @@ def update_image_id(
     stored_container = get_container(stored)
     if get_container(requested).Image != stored_container.Image:
         return set_initial_image_id(requested, image)
-    unchanged = _with_image_id(requested, stored_container.ImageID)
+    unchanged = with_image_id(requested, stored_container.ImageID)
     is_forced = requested.TaskTemplate.ForceUpdate != stored.TaskTemplate.ForceUpdate
     if not (refresh or is_forced) or image is None or image.id == stored_container.ImageID:
         return unchanged
@@ -104,6 +104,6 @@ def get_container(spec: ServiceSpec) -> ServiceContainer:
     return spec.TaskTemplate.ContainerSpec or ServiceContainer()
 
 
-def _with_image_id(spec: ServiceSpec, image_id: str) -> ServiceSpec:
+def with_image_id(spec: ServiceSpec, image_id: str) -> ServiceSpec:
     container = replace(get_container(spec), ImageID=image_id)
     return replace(spec, TaskTemplate=replace(spec.TaskTemplate, ContainerSpec=container))

@@ -23,6 +23,7 @@ from sampan.swarm.domains.claims import needs_ingress
 from sampan.swarm.model import Network, Node, Service, Task, generate_id
 from sampan.swarm.networkmap import is_encrypted
 from sampan.swarm.orchestrator.policies import list_networks
+from sampan.swarm.releases.history import check_not_in_history
 from sampan.swarm.states import is_terminal_state
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
@@ -122,6 +123,7 @@ class SwarmNetworks:
                 and _is_attached(task, network)
             ):
                 raise FailedPrecondition(f"network {network.id} is in use by task {task.id}")
+        check_not_in_history(tables, network)
         await remove_object(self._store, network)
 
     def list_warnings(self) -> list[str]:

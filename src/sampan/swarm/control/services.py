@@ -15,7 +15,7 @@ from sampan.errors import Internal, InvalidArgument, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.structs import BaseComponent
 from sampan.swarm.control import image_ids, views
-from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object, write
+from sampan.swarm.control.lookup import get_object, matches_prefix, write
 from sampan.swarm.control.node_features import check_managers_support
 from sampan.swarm.control.references import (
     check_published_ports,
@@ -39,6 +39,8 @@ from sampan.swarm.orchestrator.policies import JOB_MODES, get_mode
 from sampan.swarm.orchestrator.rebalance import find_move_blocker, list_target_nodes, plan_move
 from sampan.swarm.orchestrator.scheduled import begin_run
 from sampan.swarm.orchestrator.tasks import is_serving
+from sampan.swarm.releases import pins
+from sampan.swarm.releases.cancellation import apply_plan, plan_service_removal
 from sampan.swarm.service_labels import (
     check_labels,
     check_socket_bypasses,
@@ -50,6 +52,7 @@ from sampan.swarm.service_labels import (
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Store, Update
 from sampan.swarm.store.tables import get_slot_key
+from sampan.swarm.task_settings import is_atomic
 from sampan.wire.filters import Filters
 from sampan.wire.services import ServiceSpec, StackCheck
 from sampan.wire.swarm_views import (
@@ -229,7 +232,8 @@ class SwarmServices(BaseComponent):
 
     async def remove(self, reference: str) -> None:
         """Remove a service; the orchestrators remove its tasks. Raises ObjectMissing."""
-        await remove_object(self.store, get_object(self.store.tables, Service, reference))
+        service = get_object(self.store.tables, Service, reference)
+        await apply_plan(self.store, lambda: plan_service_removal(self.store.tables, service.id))
 
     def _view(self, service: Service, *, status: bool = False) -> ServiceView:
         """Return the service's API view with its load; `status` adds the task counts."""
@@ -255,6 +259,7 @@ class SwarmServices(BaseComponent):
         if spec.Name != service.spec.Name:
             raise NotImplementedInSwarm("renaming services is not supported")
         _check_same_mode(spec, service)
+        pins.check_pin_kept(tables, service, spec)
         spec = keep_scaled_replicas(spec, service.spec)
         job = service.job
         if job is not None:
@@ -264,13 +269,18 @@ class SwarmServices(BaseComponent):
     def _roll_back(self, service: Service) -> Service:
         """Return the service with its previous spec and credentials, in `rollback_started`.
 
-        An autoscaled replica count is kept. Raises FailedPrecondition without a previous spec.
+        An autoscaled replica count is kept, and so is the pin of an atomic stack's service. Raises
+        FailedPrecondition without a previous spec.
         """
         if service.previous_spec is None:
             raise FailedPrecondition(f"service {service.id} does not have a previous spec")
+        spec = service.previous_spec
+        if is_atomic(service):
+            spec = pins.keep_with_data(self.store.tables, spec, service, {})
+        is_exact = spec == service.previous_spec
         return replace(
-            service.with_spec(keep_scaled_replicas(service.previous_spec, service.spec)),
-            spec_version=service.previous_spec_version,
+            service.with_spec(keep_scaled_replicas(spec, service.spec)),
+            spec_version=service.previous_spec_version if is_exact else service.version,
             registry_auth=service.previous_registry_auth,
             update_status=UpdateStatus(
                 state="rollback_started",

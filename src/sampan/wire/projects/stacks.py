@@ -6,9 +6,17 @@ as in the Compose file, without the stack's prefix.
 
 from enum import StrEnum
 
+from sampan.errors import Conflict
 from sampan.wire.codec import Wire
 from sampan.wire.projects.deploys import RunningChangeView, TargetDependency
 from sampan.wire.services import ServiceSpec
+
+
+class StackChanged(Conflict):
+    """A plan is out of date: the client must wait for any running change, and plan again."""
+
+    def __init__(self, stack: str) -> None:
+        super().__init__(f"another command is changing the stack {stack}: try again afterwards")
 
 
 class StackService(Wire, frozen=True, kw_only=True):
