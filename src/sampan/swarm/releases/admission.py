@@ -103,6 +103,23 @@ class StackAdmission:
             with self._collecting(name):
                 check_published_ports(self._tables, service.Spec, others)
                 others.append(Service(id="this stack", spec=service.Spec))
+        self._check_moved_ports(services)
+
+    def _check_moved_ports(self, services: Mapping[str, StackService]) -> None:
+        """Refuse to pass a port between two services: neither update could be reverted alone."""
+        owners = {
+            port: name
+            for name, current in specs.map_services(self._tables, self._stack).items()
+            if name in services
+            for port in specs.list_published(current.spec)
+            - specs.list_published(services[name].Spec)
+        }
+        for name, service in services.items():
+            for port in sorted(specs.list_published(service.Spec) & owners.keys()):
+                self.refusals.append(
+                    f"service {name}: port {port} can't move from {owners[port]} in one change: "
+                    f"first deploy {owners[port]} without that port"
+                )
 
     def check_references(self, services: Mapping[str, StackService]) -> None:
         """Check that the networks, secrets and configs of the services exist."""
@@ -126,8 +143,9 @@ class StackAdmission:
         try:
             yield
         except SampanError as error:
+            reason = error.message.rpartition(" desc = ")[2]  # without dockerd's gRPC prefix
             hint = f" ({error.hint})" if error.hint else ""
-            self.refusals.append(f"service {name}: {error.message}{hint}")
+            self.refusals.append(f"service {name}: {reason}{hint}")
 
     def _complete(
         self, service: StackService, image: image_ids.ManagerImage | None

@@ -13,6 +13,7 @@ from sampan.swarm.orchestrator.policies import (
     get_mode,
     get_placement,
     list_networks,
+    list_ports,
 )
 from sampan.swarm.service_labels import get_schedule_text
 from sampan.swarm.store.tables import Tables
@@ -111,6 +112,12 @@ def is_same_version(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Return whether two specs differ at most in their replica counts and constraints."""
     old = keep_replicas(old, new)
     return not list_differences(with_constraints(old, None), with_constraints(new, None))
+
+
+def list_published(spec: ServiceSpec) -> set[str]:
+    """Return the fixed published ports, such as "8080/tcp"."""
+    ports = list_ports(spec)
+    return {f"{port.PublishedPort}/{port.Protocol}" for port in ports if port.PublishedPort}
 
 
 def list_referenced_ids(tables: Tables, spec: ServiceSpec) -> set[str]:

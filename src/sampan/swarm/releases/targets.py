@@ -14,7 +14,6 @@ from sampan.swarm.orchestrator.policies import (
     get_mode,
     get_rollout,
     is_job,
-    list_ports,
 )
 from sampan.swarm.orchestrator.tasks import is_desired, is_dirty
 from sampan.swarm.releases import pins, specs
@@ -240,7 +239,7 @@ def _describe_change(
 
 def _list_claims(spec: ServiceSpec) -> set[str]:
     """Return the published ports and the writable data, which a renamed service must not share."""
-    ports = {f"{p.PublishedPort}/{p.Protocol}" for p in list_ports(spec) if p.PublishedPort}
+    ports = specs.list_published(spec)
     mounts = get_container(spec).Mounts or ()
     return ports | {mount.Source for mount in mounts if mount.Source and not mount.ReadOnly}
 

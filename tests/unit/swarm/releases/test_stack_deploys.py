@@ -152,11 +152,12 @@ async def test_a_renamed_service_starts_after_the_old_one_has_left_its_volume(st
     assert stack.images == {"db": "v1"}
 
 
-@pytest.mark.parametrize("needs", [(), ["proxy"]])
-async def test_a_published_port_moves_to_another_service(stack, needs):
+async def test_a_published_port_moves_only_from_a_service_that_is_removed(stack):
     ports = [port(80, 8080)]
     await stack.deploy(service("web", ports=ports))
-    await stack.deploy(service("proxy", ports=ports), service("web", needs=needs))
+    with pytest.raises(InvalidArgument, match="first deploy web without that port"):
+        await stack.begin(service("proxy", ports=ports), service("web"))
+    await stack.deploy(service("proxy", ports=ports), Prune=True)
     assert stack["proxy"].record.endpoint.ports[0].PublishedPort == 8080
     await stack.roll_back()
     assert stack["web"].record.endpoint.ports[0].PublishedPort == 8080
@@ -164,7 +165,9 @@ async def test_a_published_port_moves_to_another_service(stack, needs):
 
 async def test_all_refusals_come_at_once_and_nothing_changes(stack):
     await stack.services.create(service("taken", ports=[port(80, 8080)]).Spec)
-    await change(stack.swarm.store, stack.swarm.node(stack.nodes[0]), manager=Manager(addr="a:1"))
+    node = stack.swarm.node(stack.nodes[0])
+    older = replace(node.description, features=())
+    await change(stack.swarm.store, node, description=older, manager=Manager(addr="a:1"))
     services = [
         service("fine"),
         service("taken"),
