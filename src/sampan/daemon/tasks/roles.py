@@ -19,7 +19,7 @@ from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.domains import SwarmDomainReports
 from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep_tasks
-from sampan.daemon.tasks.image_copies import ImageCopies
+from sampan.daemon.tasks.image_copies import ImageCopies, await_second_copies
 from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
 from sampan.engine.causes import SWARM, caused_by
@@ -55,6 +55,7 @@ from sampan.swarm.node.role_factories import (
     ManagerServices,
     RoleFactories,
 )
+from sampan.swarm.releases.deployer import StackDeployer
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
 from sampan.swarm.volume_locations import VolumeLocator
@@ -207,7 +208,9 @@ class SwarmRoles:
             ]
 
         liveness = LivenessMonitor(context.store, self._clock, list_claimants)
-        return [liveness, *make_components(context.store, self._clock)]
+        await_copies = partial(await_second_copies, context)
+        deployer = StackDeployer(context.store, self._clock, self, await_copies)
+        return [liveness, deployer, *make_components(context.store, self._clock)]
 
     def _make_agent(self, context: AgentContext) -> SwarmComponent:
         """Build the agent that runs the swarm's tasks on this engine.

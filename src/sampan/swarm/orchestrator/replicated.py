@@ -18,7 +18,9 @@ from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent
 
 
-def split_surplus(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[Slot]]:
+def split_surplus(
+    slots: Iterable[Slot], count: int, *, running_first: bool = False
+) -> tuple[list[Slot], list[Slot]]:
     """Split slots into the `count` to keep (evenly spread, running if possible) and the rest."""
     count_by_node: dict[str, int] = {}
     ranked: list[tuple[tuple[bool, int], Slot]] = []
@@ -26,7 +28,7 @@ def split_surplus(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[S
         node_id = slot[0].node_id if len(slot) == 1 else ""
         count_by_node[node_id] = count_by_node.get(node_id, 0) + 1
         ranked.append(((not node_id, count_by_node[node_id]), slot))
-    ranked.sort(key=lambda entry: entry[0])
+    ranked.sort(key=lambda entry: (running_first and not _is_running(entry[1]), entry[0]))
     ordered = [slot for _, slot in ranked]
     return ordered[:count], ordered[count:]
 
@@ -86,7 +88,9 @@ class ReplicatedServices(SlotOrchestrator[str]):
             else:
                 yield from (plan_desired_state(task, TaskState.REMOVE) for task in slot)
         replicas = get_replicas(service.spec)
-        retained, surplus = split_surplus(occupied.values(), replicas)
+        # A rollback must not keep the failed version's extra replica in place of a running one.
+        is_rollback = service.update_state == "rollback_started"
+        retained, surplus = split_surplus(occupied.values(), replicas, running_first=is_rollback)
         for slot in surplus:
             old_tasks = tasks_by_slot[slot[0].slot]
             yield from (plan_desired_state(task, TaskState.REMOVE) for task in old_tasks)
