@@ -48,7 +48,7 @@ def plan_engine_files(engine: EngineData, on_entry: EntryCallback | None = None)
 
 def renew_swarm_snapshot(client: Client) -> None:
     """On a manager, take a snapshot of the swarm state; only warn if that fails."""
-    if (client.get("/info").get("Swarm") or {}).get("ControlAvailable"):
+    if _is_manager(client):
         try:
             client.post("/sampan/swarm/snapshot")
         except EngineError as error:
@@ -59,10 +59,26 @@ def renew_swarm_snapshot(client: Client) -> None:
 
 
 def list_task_images(client: Client) -> dict[str, str]:
-    """Return the names, by ID, of the images of this node's running tasks, unless they opt out."""
+    """Return the names, by ID, of the images that this node runs or supplies for services.
+
+    Services that opt out of backups don't count.
+    """
     tasks = client.get("/containers/json", encode_filters({"label": [TASK_LABEL]}))
     saved = [task for task in tasks if read_labels(task["Labels"]).get(BACKUP) != "false"]
-    return {task["ImageID"]: task["Image"] for task in saved}
+    images = {task["ImageID"]: task["Image"] for task in saved}
+    if _is_manager(client):
+        with suppress(EngineError):  # the swarm has lost its quorum
+            for service in client.get("/services"):
+                container = service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
+                image_id = container.get("ImageID")
+                is_saved = read_labels(container.get("Labels")).get(BACKUP) != "false"
+                if image_id and is_saved and client.find(f"/images/{image_id}/json"):
+                    images.setdefault(image_id, container["Image"])
+    return images
+
+
+def _is_manager(client: Client) -> bool:
+    return bool((client.get("/info").get("Swarm") or {}).get("ControlAvailable"))
 
 
 def pop_engine_trees(index: BackupIndex, prefix: str) -> list[SavedTree]:

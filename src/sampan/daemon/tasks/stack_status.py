@@ -21,7 +21,7 @@ from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import BaseComponent
-from sampan.recorder.facts import Problem
+from sampan.recorder.facts import Problem, make_command
 from sampan.recorder.swarm.health import get_node_name
 from sampan.recorder.swarm.stack_data import (
     NodeBackup,
@@ -34,6 +34,7 @@ from sampan.swarm.model import Node
 from sampan.swarm.node.api import SwarmApi
 from sampan.swarm.node.role_factories import ManagerContext
 from sampan.swarm.states import NodeState
+from sampan.wire.recorder.formatting import format_rough_duration
 from sampan.wire.recorder.records import Advice
 
 _Check = Callable[[ManagerContext], Awaitable[list[ProblemFinding]]]
@@ -52,9 +53,13 @@ class StackStatus(BaseComponent):
     problems: Mapping[str, Problem]
 
     def register(self, events: EventLog) -> None:
-        for name, find in (("stack backups", self._check_backups),):
+        checks: dict[str, _Check] = {
+            "stack backups": self._check_backups,
+            "stack releases": self._check_releases,
+        }
+        for name, find in checks.items():
             events.watches.append(ProblemWatch(name, partial(self._list_findings, name, find)))
-        events.advice_sources.append(self._list_advice)
+        events.advice_sources.extend([self._list_running_changes, self._list_advice])
 
     async def _list_findings(self, watch: str, find: _Check) -> list[ProblemFinding]:
         """Run a check; while this manager is locked or starting, keep the watch's problems open."""
@@ -66,6 +71,26 @@ class StackStatus(BaseComponent):
             return []
         problems = self.problems.values()
         return [problem.to_finding() for problem in problems if problem.watch == watch]
+
+    async def _check_releases(self, _manager: ManagerContext) -> list[ProblemFinding]:
+        return [
+            ProblemFinding(f"stack {stack.Name}", "was left unfinished", stack.Problem, stack.Fix)
+            for stack in self.api.control.stacks.list()
+            if stack.Problem
+        ]
+
+    async def _list_running_changes(self) -> list[Advice]:
+        advice = []
+        with suppress(Unavailable):  # not a manager
+            for stack in self.api.control.stacks.list():
+                if change := stack.Running:
+                    details = ", ".join(filter(None, [change.Command, change.Activity]))
+                    text = (
+                        f"Change {change.Number} of stack {stack.Name} has been running for "
+                        f"{format_rough_duration(change.Seconds)} ({details}). To end it at once"
+                    )
+                    advice.append(Advice(text, make_command("stack rollback --now", stack.Name)))
+        return advice
 
     async def _check_backups(self, manager: ManagerContext) -> list[ProblemFinding]:
         """Query the nodes with stack data; return a finding for each atomic stack at risk."""
