@@ -148,6 +148,9 @@ def test_directives_and_certificates_hold_on_every_node(entry_nodes, directory):
     await_response(entry_nodes, 200, "own", "a.own.test", ca=ca)
     await_response(entry_nodes, 403, "denied", "a.own.test", "/admin/", ca=ca)
 
+    manager.sampan("config", "update", "rules", "-", stdin="respond /admin/* changed 403")
+    await_response(entry_nodes, 403, "changed", "a.own.test", "/admin/", ca=ca)
+
     local_file = directory / "domains/a.own.test.caddy"
     local_file.write_text("respond 403")
     entry_nodes[1].sampan("domains")  # reads the directory now
@@ -175,6 +178,25 @@ def test_a_service_takes_over_from_a_container_but_never_drops_its_login(entry_n
     await_response(entry_nodes, 401, "", "relay.test")
     await_response(entry_nodes, 200, "successor", "relay.test", "/", CREDENTIALS)
     assert "has taken over this domain" in manager.sampan("domains").stdout
+
+
+def test_a_site_closes_where_caddy_has_not_loaded_a_new_login(entry_nodes):
+    manager, worker = entry_nodes
+    login = manager.sampan("domains", "password", "ann", stdin="secret").stdout.strip()
+    create_service(manager, "blog", "blog.test")
+    await_response(entry_nodes, 200, "blog", "blog.test", "/admin/")
+    caddy = Caddy(worker.data_root / "domains/caddy")
+    worker.sampan("domains")  # waits for a reload in progress
+    (caddy.directory / "run/admin.sock").unlink()
+    try:
+        create_service(manager, "editor", "blog.test/admin", "--label", login, "--replicas=0")
+        await_response([manager], 401, "", "blog.test", "/admin/")
+        await_response([worker], 503, "not available", "blog.test", "/admin/")
+        await_response([worker], 503, "out of date", worker.address, HEALTH_PATH, port=80)
+    finally:
+        caddy.stop()
+    await_response([worker], 401, "", "blog.test", "/admin/")
+    await_response([worker], 200, "blog", "blog.test")
 
 
 @pytest.mark.slow
