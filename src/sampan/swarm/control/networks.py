@@ -23,9 +23,11 @@ from sampan.swarm.domains.claims import needs_ingress
 from sampan.swarm.model import Network, Node, Service, Task, generate_id
 from sampan.swarm.networkmap import is_encrypted
 from sampan.swarm.orchestrator.policies import list_networks
+from sampan.swarm.orchestrator.tasks import is_desired
 from sampan.swarm.releases.history import check_not_in_history
 from sampan.swarm.states import is_terminal_state
 from sampan.swarm.store.interface import Create, Store
+from sampan.swarm.task_settings import has_domain
 from sampan.wire.filters import Filters
 from sampan.wire.networks import (
     IPAMStatus,
@@ -116,6 +118,13 @@ class SwarmNetworks:
             if any(attachment.Target == network.id for attachment in list_networks(service.spec)):
                 raise FailedPrecondition(f"network {network.id} is in use by service {service.id}")
         for task in tables.all(Task):
+            # If the service got its domain back, this task would be kept, but be unreachable.
+            is_kept = is_desired(task) and tables.find(Service, task.service_id)
+            if network.ingress and is_kept and has_domain(task) and _is_attached(task, network):
+                raise FailedPrecondition(
+                    f"ingress network cannot be removed until service {task.service_name} has "
+                    "replaced the tasks that had a domain"
+                )
             is_attachment = task.spec.NetworkAttachmentSpec is not None
             if (
                 is_attachment
