@@ -15,8 +15,10 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 import trustme
 
-from integration.harness import BUSYBOX, PATIENCE, busybox_rootfs, eventually
+from integration.dashboard.served import Served
+from integration.harness import BUSYBOX, PATIENCE, SAMPAN, busybox_rootfs, eventually
 from integration.swarm.lab import Lab
+from released.versions import find_program
 from sampan.engine.domains.caddy import Caddy
 from sampan.linux.net import wireguard
 from sampan.wire.extensions.swarm_sites import HEALTH_PATH
@@ -29,12 +31,14 @@ CREDENTIALS = {"Authorization": f"Basic {b64encode(b'ann:secret').decode()}"}
 
 
 @contextmanager
-def running_swarm(directory):
+def running_swarm(directory, worker_program=SAMPAN):
     """Yield a manager and a worker. Both read the administrator's files in `directory`."""
     settings = {"domains": {"acme": "internal", "folder": str(directory / "domains")}}
     (directory / "domains").mkdir()
     (directory / "daemon.json").write_text(json.dumps(settings))
-    with Lab(2, "--config-file", str(directory / "daemon.json")) as lab:
+    lab = Lab(2, "--config-file", str(directory / "daemon.json"))
+    lab.nodes[1].program = worker_program
+    with lab:
         lab.load(busybox_rootfs(), BUSYBOX)
         lab.form()
         manager = lab.nodes[0]
@@ -163,6 +167,9 @@ def test_directives_and_certificates_hold_on_every_node(entry_nodes, directory):
     await_response(entry_nodes, 503, "not available", "a.own.test", ca=ca)
     await_response(entry_nodes, 503, "not served", "a.own.test", HEALTH_PATH, port=80)
     eventually(lambda: "on node1, node2: Caddy refuses" in read_status(manager))
+    with Served(manager.host, directory) as dashboard:
+        row = r"a\.own\.test node2 trustme[^,]*, until \S+ Caddy refuses"
+        eventually(lambda: re.search(row, dashboard.read()))
     manager.docker("service", "rm", "own")
 
 
@@ -212,6 +219,19 @@ def test_a_node_whose_port_is_taken_is_reported_and_skipped(tmp_path):
         eventually(lambda: not Caddy(worker.data_root / "domains/caddy").find_pid())
 
 
+@pytest.mark.slow
+def test_an_older_node_serves_nothing_until_it_is_upgraded(tmp_path):
+    with running_swarm(tmp_path, find_program("542946c5")) as (manager, worker):
+        manager.docker("node", "update", "--label-add", "org.sampan.entry=true", "node2")
+        create_service(manager, "web", "shop.test")
+        eventually(lambda: "too old" in manager.docker("service", "ps", "--no-trunc", "web").stdout)
+        assert re.search("node2 .*too old", manager.sampan("domains").stdout)
+        assert fetch(worker, "shop.test") == (0, "")
+        worker.program = SAMPAN
+        worker.restart()
+        await_response([manager, worker], 200, "web", "shop.test")
+
+
 def is_readable_between_nodes(manager):
     """Return whether a request to the worker's task appears in clear text on the network."""
     all_protocols = socket.htons(3)
@@ -236,14 +256,16 @@ def test_the_commands_in_the_warning_encrypt_requests_between_nodes(tmp_path):
         warning = create_service(manager, "web", "shop.test").stderr
         await_response([manager], 200, "web", "shop.test")
         assert is_readable_between_nodes(manager)
-        manager.docker("service", "update", "-d", "--label-rm", DOMAIN, "web")
+        manager.sampan("service", "update", "--label-rm", DOMAIN, "web")
         remove, create = map(shlex.split, re.findall("`sampan (.*?)`", warning))
-        if not wireguard.is_supported():
-            pytest.skip("this kernel has no WireGuard")
+        if not wireguard.is_supported():  # the replacement itself can still be tested
+            create = [word for word in create if word not in {"--opt", "encrypted"}]
         manager.sampan(*remove, stdin="y\n")
         manager.sampan(*create)
         label = f"{DOMAIN}=shop.test"
         updated = manager.docker("service", "update", "-d", "--label-add", label, "web")
-        assert "unencrypted" not in updated.stderr
         await_response([manager], 200, "web", "shop.test")
+        if not wireguard.is_supported():
+            pytest.skip("this kernel has no WireGuard")
+        assert "unencrypted" not in updated.stderr
         assert not is_readable_between_nodes(manager)

@@ -123,6 +123,10 @@ def test_a_domain_keeps_its_stack_its_ports_and_the_ingress_network(manager):
         manager.service(name="other", ports=[objects.port(80, 80)])
     with pytest.raises(SampanError, match="depends on it"):
         manager.do(manager.control.networks.remove(manager.store.tables.all(Network)[0]))
+    add_task(manager, 1)
+    manager.update()
+    with pytest.raises(SampanError, match="until service web has replaced"):
+        manager.do(manager.control.networks.remove(manager.store.tables.all(Network)[0]))
 
 
 def test_only_the_first_domain_warns_about_unencrypted_requests(manager):
