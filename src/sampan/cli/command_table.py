@@ -223,9 +223,11 @@ service update | services.subcommands:UPDATE | service - | Update a service
 stack config | stacks.files:CONFIG | - | \
     Outputs the final config file, after doing merges and interpolations
 stack deploy | stacks.deploy:DEPLOY | stack - | Deploy a new stack or update an existing stack
+stack history | stacks.releases:HISTORY | stack - | List the releases of an atomic stack
 stack ls | stacks.listing:LS | - | List stacks
 stack ps | stacks.listing:PS | stack - | List the tasks in the stack
 stack rm | stacks.removal:RM | stack | Remove one or more stacks
+stack rollback | stacks.releases:ROLLBACK | stack - | Roll an atomic stack back to a release
 stack services | stacks.listing:SERVICES | stack - | List the services in the stack
 swarm ca | swarm.settings:CA | - | Display and rotate the root CA
 swarm init | swarm.membership:INIT | - | Initialize a swarm

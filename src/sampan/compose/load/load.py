@@ -78,6 +78,7 @@ class LoadOptions(ProjectFileOptions, frozen=True, kw_only=True):
     resolve_environment: bool = True
     discard_label_files: bool = False
     check_consistency: bool = True
+    is_stack: bool = False  # allow the labels that only swarm services have
 
 
 class LoadedTree(LightRecord, frozen=True):
@@ -117,7 +118,7 @@ def load_project(options: LoadOptions) -> Project:
         jobs={name: service for name, service in services.items() if service.triggers is not None},
         warnings=(
             *loaded.diagnostics.warnings,
-            *list_label_warnings(replace(project, services=services)),
+            *list_label_warnings(replace(project, services=services), is_stack=options.is_stack),
         ),
         version=loaded.diagnostics.version,
         source_files={

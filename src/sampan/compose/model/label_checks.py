@@ -11,6 +11,8 @@ from sampan.errors import InvalidArgument
 from sampan.wire.extensions.labels import (
     CONTAINER,
     DOMAIN,
+    DOMAIN_CERTIFICATE,
+    DOMAIN_CONFIG,
     DOMAIN_LOGIN,
     EGRESS,
     KNOWN_LABELS,
@@ -29,16 +31,19 @@ from sampan.wire.extensions.labels import (
 
 EXTENSION = "x-sampan"
 EXTENSION_KEYS = ("update", "share-volumes")
+_STACK_LABELS = (DOMAIN_CONFIG, DOMAIN_CERTIFICATE)  # the manager checks them
 
 
-def list_label_warnings(project: Project) -> Iterator[str]:
+def list_label_warnings(project: Project, *, is_stack: bool = False) -> Iterator[str]:
     """Yield the project's warnings. Raises InvalidArgument for a label that restricts access."""
     yield from _check_extensions(project.extensions)
     for name, service in project.services.items():
-        warnings = [
-            *check_labels(service.labels, CONTAINER),
-            *_check_extensions(service.extensions),
-        ]
+        labels = {
+            key: text
+            for key, text in service.labels.items()
+            if not (is_stack and normalize_word(key) in _STACK_LABELS)
+        }
+        warnings = [*check_labels(labels, CONTAINER), *_check_extensions(service.extensions)]
         yield from (f'service "{name}": {text}' for text in warnings)
     for object_type, resources in ((VOLUME, project.volumes), (NETWORK, project.networks)):
         for name, resource in resources.items():

@@ -37,6 +37,7 @@ from sampan.compose.plan.observe import ObservedImage, ObservedProject, observe,
 from sampan.compose.plan.ordering import is_awaited
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.compose.plan.restart_policies import list_restart_warnings
+from sampan.compose.plan.stack_conflicts import check_stack_conflicts
 from sampan.compose.plan.uploads import observe_files
 from sampan.errors import SampanError
 from sampan.lib.records import LightRecord, replace
@@ -114,7 +115,9 @@ class Convergence:
         services = self._project.services.values()
         references = [get_service_image_name(self._project, service) for service in services]
         references += [image for service in services for image in list_auxiliary_images(service)]
-        return observe(self._api, self._project, references)
+        observed = observe(self._api, self._project, references)
+        check_stack_conflicts(self._api, self._project, observed)
+        return observed
 
     def _require_features(self, plan: ProjectPlan) -> None:
         """Raise EngineTooOld if the engine does not support the plan's updates or snapshots."""
@@ -184,7 +187,7 @@ class Convergence:
             project = upload_files(self._api, project, self._progress)
         actions = plan_images(self._project, observed.images, self._get_image_options())
         if actions:
-            self._fetch_images(actions)
+            fetch_images(self._project, actions, self._images, self._options.apply.parallel)
             self._fetched = observe_images(self._api, [action.name for action in actions])
         return project, None if actions or project.sent_paths else observed
 
@@ -266,31 +269,34 @@ class Convergence:
                 warnings.append(find_stale_warning(self._project, service, image))
         return list(filter(None, warnings))
 
-    def _fetch_images(self, actions: Sequence[PlanAction]) -> None:
-        """Pull images in parallel, then build those that need a build or failed to pull.
 
-        Raises SampanError if a build or a non-optional pull fails.
-        """
-        pulls = [action for action in actions if action.kind is ActionKind.PULL]
-        failed: set[str] = set()
+def fetch_images(
+    project: Project, actions: Sequence[PlanAction], images: ImageProvider, parallel: int = 0
+) -> None:
+    """Pull images in parallel, then build those that need a build or failed to pull.
 
-        def pull(action: PlanAction) -> None:
-            try:
-                self._images.pull(self._project.services[action.key], action.name)
-            except SampanError:
-                if not action.optional:
-                    raise
-                failed.add(action.name)
+    Raises SampanError if a build or a non-optional pull fails.
+    """
+    pulls = [action for action in actions if action.kind is ActionKind.PULL]
+    failed: set[str] = set()
 
-        if pulls:
-            gather([partial(pull, action) for action in pulls], self._options.apply.parallel)
-        builds = [
-            self._project.services[action.key]
-            for action in actions
-            if action.kind is ActionKind.BUILD and (not action.optional or action.name in failed)
-        ]
-        if builds:
-            self._images.build(builds)
+    def pull(action: PlanAction) -> None:
+        try:
+            images.pull(project.services[action.key], action.name)
+        except SampanError:
+            if not action.optional:
+                raise
+            failed.add(action.name)
+
+    if pulls:
+        gather([partial(pull, action) for action in pulls], parallel)
+    builds = [
+        project.services[action.key]
+        for action in actions
+        if action.kind is ActionKind.BUILD and (not action.optional or action.name in failed)
+    ]
+    if builds:
+        images.build(builds)
 
 
 def _explain_client_step(action: PlanAction) -> str:

@@ -14,6 +14,7 @@ from sampan.compose.model import labels as names
 from sampan.compose.model.model import Project
 from sampan.errors import Conflict
 from sampan.lib.records import LightRecord
+from sampan.wire.extensions.stack_labels import ATOMIC_TASK
 from sampan.wire.projects.commands import format_discard_command
 
 RUNNING = "running"
@@ -138,7 +139,9 @@ def list_containers(
     label_filters = [f"{names.PROJECT}={project}"]
     if not oneoff:
         label_filters.append(f"{names.ONEOFF}=False")
-    containers = map(read_container, api.list_containers(label_filters, all_states=all_states))
+    listed = map(read_container, api.list_containers(label_filters, all_states=all_states))
+    # A stack's tasks inherit the project's label from the images that were built for them.
+    containers = [container for container in listed if ATOMIC_TASK not in container.labels]
     return tuple(
         sorted(
             containers, key=lambda container: (container.service, container.number, container.name)

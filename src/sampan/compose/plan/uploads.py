@@ -234,12 +234,12 @@ def _find_blocker(project: Project, service: ComposeService, use: PathUse) -> st
         )
     if use.kind == WRITABLE:
         return "a writable directory is treated as data; add :ro to upload it"
-    if path.is_dir() and (writer := _find_writer(project, path)):
+    if path.is_dir() and (writer := find_writer(project, path)):
         return f"it is treated as data because service {writer} may write to it"
     return ""
 
 
-def _find_writer(project: Project, directory: Path) -> str:
+def find_writer(project: Project, directory: Path) -> str:
     """Return a service that can write to the directory through a bind mount, or "".
 
     Mounts of the directory, of paths below it, and of its parents within the project count.

@@ -3,7 +3,7 @@
 from sampan.client.access_labels import require_egress_support
 from sampan.client.api import Client
 from sampan.client.exchange import quote
-from sampan.compose.model.label_checks import check_egress_placement
+from sampan.compose.model.label_checks import check_egress_placement, read_sampan_extension
 from sampan.compose.model.model import Project
 from sampan.compose.stack.objects import list_file_specs, list_missing_networks, list_stack_objects
 from sampan.compose.stack.spec import make_service_spec
@@ -45,6 +45,15 @@ def check_stack(client: Client, project: Project, *, prune: bool) -> None:
         "Removed": sorted(deployed - desired) if prune else [],
     }
     client.post("/sampan/services/check", body=body)
+
+
+def list_update_warnings(project: Project) -> list[str]:
+    """Return a warning if the files have update settings, which only an atomic stack applies."""
+    sections = [project.extensions, *(service.extensions for service in project.services.values())]
+    keys = {key.partition(".")[0] for section in sections for key in read_sampan_extension(section)}
+    if "update" not in keys:
+        return []
+    return ["Warning: x-sampan.update has no effect on a stack without --atomic"]
 
 
 def list_port_warnings(project: Project) -> list[str]:

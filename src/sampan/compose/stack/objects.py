@@ -43,7 +43,7 @@ def list_missing_networks(client: Client, project: Project) -> dict[str, Compose
         network = project.networks[key]
         name = network.name or prefix_with_stack(project, key)
         if network.external:
-            _check_external(client, name)
+            check_external(client, name)
         elif name not in existing:
             missing[name] = network
     return missing
@@ -75,7 +75,7 @@ def make_network_body(project: Project, network: ComposeNetwork, name: str) -> J
     return body
 
 
-def _check_external(client: Client, name: str) -> None:
+def check_external(client: Client, name: str) -> None:
     """Raise InvalidArgument unless an external network is predefined or has swarm scope."""
     if name in GLOBAL_NETWORKS:
         return

@@ -54,11 +54,11 @@ def test_stack_deploy_refuses_with_file_and_line(sampan, engine, stack, tmp_path
     text = STACK.replace("    image: nginx\n", "    image: nginx\n    network_mode: host\n")
     (tmp_path / "stack.yml").write_text(text)
     said = sampan.refusal("stack", "deploy", "-c", "stack.yml", "st")
-    assert said.strip() == (
+    assert said.splitlines()[0] == (
         "services.web.network_mode isn't supported by swarm services "
         f"({tmp_path}/stack.yml, line 5)"
     )
-    assert not engine.requests
+    assert engine.paths() == ["GET /info"]
 
 
 def test_stack_ls_counts_services(sampan, engine):

@@ -17,6 +17,7 @@ from sampan.compose.model.labels import CONFIG_FILES, PROJECT, VOLUME
 from sampan.compose.plan.observe import ObservedContainer, read_container, read_image
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
+from sampan.wire.extensions.stack_labels import ATOMIC_TASK
 
 MIN_COLUMN_WIDTH = 20
 COLUMN_GAP = 3
@@ -95,7 +96,8 @@ def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, st
     """
     by_project: dict[str, list[ObservedContainer]] = {}
     for container in containers:
-        by_project.setdefault(container.labels.get(PROJECT, ""), []).append(container)
+        if ATOMIC_TASK not in container.labels:  # a task has the project label of its image
+            by_project.setdefault(container.labels.get(PROJECT, ""), []).append(container)
     return [
         {
             "Name": name,

@@ -288,6 +288,14 @@ sampan setup --install --service
 # Migrate the containers, images and volumes from this machine's Docker
 sampan setup --from-docker
 
+[stack history, stack rollback]
+# List the releases of a stack that was deployed with --atomic
+sampan stack history shop
+# Return to the previous release
+sampan stack rollback shop
+# Return to release 3
+sampan stack rollback --to 3 shop
+
 [daemon]
 # Start the engine in the background
 sampan daemon --detach

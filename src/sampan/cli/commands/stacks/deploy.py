@@ -1,9 +1,10 @@
 """`stack deploy`: create or update the objects that a stack's Compose files define.
 
 Networks come first, then secrets and configs, then the services that refer to them. Existing
-networks are kept.
+networks are kept. atomic.py has the deploy with `--atomic`.
 """
 
+from collections.abc import Iterable
 from functools import partial
 
 from sampan.cli.command import Command, Exit
@@ -14,12 +15,13 @@ from sampan.cli.commands.services.subcommands import (
     post_update,
     service_path,
 )
+from sampan.cli.commands.stacks.context import StackContext
 from sampan.cli.commands.stacks.files import COMPOSE_FILE_FLAG, load_stack
 from sampan.cli.context import Context
 from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 from sampan.client.exchange import quote
 from sampan.compose.model.model import Project
-from sampan.compose.stack.checks import check_stack, list_port_warnings
+from sampan.compose.stack.checks import check_stack, list_port_warnings, list_update_warnings
 from sampan.compose.stack.objects import (
     list_missing_networks,
     list_orphaned_services,
@@ -27,7 +29,7 @@ from sampan.compose.stack.objects import (
     pair_files,
     pair_services,
 )
-from sampan.compose.stack.plan import KEEP, plan_stack
+from sampan.compose.stack.plan import KEEP, PlanRow, plan_stack
 from sampan.lib.text.flags import Flag, Flags
 
 RESOLVE_IMAGE_POLICIES = ("always", "changed", "never")
@@ -52,23 +54,60 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
     policy = flags.get_text("resolve-image")
     if policy not in RESOLVE_IMAGE_POLICIES:
         raise Exit(1, f"Invalid option {policy} for flag --resolve-image")
-    project = load_stack(context, flags, name)
     if not (context.client.get("/info").get("Swarm") or {}).get("ControlAvailable"):
         raise Exit(
             1,
             'this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" '
             "to connect this node to swarm and try again",
         )
+    stack = StackContext(context, flags, name)
+    was_atomic = stack.make_changes().find_stack() is not None
+    if was_atomic and not flags.is_set("atomic"):
+        context.err(f"Stack {name} stays atomic; --atomic=false leaves that mode\n")
+    elif not flags.get_bool("atomic"):
+        return _deploy_plain(stack, was_atomic=was_atomic)
+    from sampan.cli.commands.stacks.atomic import AtomicDeploy
+
+    deploy = AtomicDeploy(stack)
+    if flags.get_bool("dry-run"):
+        return _print_plan(context, deploy.plan().list_rows())
+    deploy.run()
+    return 0
+
+
+def _print_plan(context: Context, rows: Iterable[PlanRow]) -> int:
+    """Print a dry run's rows, and return 2 if anything would change, or else 0."""
+    rows = list(rows)
+    for action, kind, subject, reason in rows:
+        context.println(f"{action:<8} {kind:<9} {subject}: {reason}")
+    return CHANGES_STATUS if any(row[0] != KEEP for row in rows) else 0
+
+
+def _deploy_plain(stack: StackContext, *, was_atomic: bool) -> int:
+    """Deploy as Docker does, and return the exit status. An atomic stack loses its history."""
+    context = stack.cli
+    flags = stack.flags
+    policy = flags.get_text("resolve-image")
     prune = flags.get_bool("prune")
+    project = load_stack(context, flags, stack.name)
+    if was_atomic:
+        from sampan.compose.stack.atomic.leaving import check_data_stays
+
+        check_data_stays(context.client, project)
     check_stack(context.client, project, prune=prune)
-    for warning in list_port_warnings(project):
+    for warning in (*list_port_warnings(project), *list_update_warnings(project)):
         context.err(f"{warning}\n")
     if flags.get_bool("dry-run"):
         pin = partial(pin_image, context)
-        lines = list(plan_stack(context.client, project, policy, pin, prune=prune))
-        for action, kind, subject, reason in lines:
-            context.println(f"{action:<8} {kind:<9} {subject}: {reason}")
-        return CHANGES_STATUS if any(line[0] != KEEP for line in lines) else 0
+        rows = list(plan_stack(context.client, project, policy, pin, prune=prune))
+        if was_atomic:
+            rows.insert(0, ("remove", "history", stack.name, "the stack leaves atomic mode"))
+        return _print_plan(context, rows)
+    if was_atomic:
+        with stack.open_display("Waiting") as display:
+            stack.make_changes(display).await_idle()
+        stack.make_changes().remove_history()
+        context.println(f"Stack {stack.name} is no longer atomic; its history was removed")
     if prune:
         _prune_services(context, project)
     _create_networks(context, project)
@@ -149,6 +188,11 @@ DEPLOY = Command(
     run_stack_deploy,
     "[OPTIONS] STACK",
     flags=(
+        Flag(
+            "--atomic",
+            "Deploy as Compose does on one server: build, follow depends_on, pin volumes, "
+            "wait, and roll back on failure",
+        ),
         COMPOSE_FILE_FLAG,
         Flag(
             "-d, --detach",
@@ -168,5 +212,6 @@ DEPLOY = Command(
             default="always",
         ),
         Flag("--with-registry-auth", "Send registry authentication details to agents"),
+        Flag("-y, --yes", "With --atomic, don't ask before adopting a Compose project"),
     ),
 )

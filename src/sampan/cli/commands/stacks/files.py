@@ -34,6 +34,7 @@ def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
         environment=context.environment,
         stdin=decode_yaml_text(sys.stdin.buffer.read(), "-") if "-" in files else None,
         all_resources=True,
+        is_stack=True,
     )
 
 
@@ -46,7 +47,9 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
     options = make_load_options(context, flags, name)
     loaded = load_tree(replace(options, normalise=False))
     if (unsupported := find_unsupported_key(loaded.tree)) is not None:
-        raise loaded.diagnostics.locate_error(unsupported)
+        error = loaded.diagnostics.locate_error(unsupported)
+        error.hint = "to deploy a file that was written for Compose, use `stack deploy --atomic`"
+        raise error
     project = load_project(replace(options, normalise=normalise))
     for warning in project.warnings:
         if "`version` is obsolete" not in warning:  # it is not obsolete for stacks

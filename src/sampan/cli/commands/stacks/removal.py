@@ -3,14 +3,17 @@
 import time
 
 from sampan.cli.command import Command
+from sampan.cli.commands.stacks.context import StackContext
 from sampan.cli.context import Context
 from sampan.cli.type_hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
+from sampan.compose.stack.atomic.volumes import map_generated_volumes
 from sampan.compose.stack.container import NAMESPACE_LABEL
 from sampan.compose.stack.objects import list_stack_objects
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
+from sampan.wire.extensions.stack_labels import ATOMIC_TASK
 
 REMOVAL_ORDER = ("services", "secrets", "configs", "networks")
 MAX_NETWORK_ATTEMPTS = 25
@@ -26,6 +29,10 @@ def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """
     status = 0
     for name in names:
+        changes = StackContext(context, flags, name).make_changes()
+        is_atomic = changes.find_stack() is not None
+        if is_atomic:
+            changes.remove_history()  # it protects the stack's secrets, configs and networks
         objects = {kind: list_stack_objects(context.client, kind, name) for kind in REMOVAL_ORDER}
         if not any(objects.values()):
             context.err(f"Nothing found in stack: {name}\n")
@@ -34,9 +41,24 @@ def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
             for item in objects[kind]:
                 if not _remove_object(context, kind, item):
                     status = 1
+        if is_atomic:
+            _warn_of_generated_volumes(context, name, objects["services"])
         if not flags.get_bool("detach"):
             _wait_for_tasks(context, name)
+            if is_atomic and not status:
+                _wait_for_local_objects(context, name, objects["networks"])
     return status
+
+
+def _warn_of_generated_volumes(context: Context, name: str, services: list[dict[str, Any]]) -> None:
+    """Say how to keep the data of anonymous volumes, which `compose up` would create again."""
+    for service in services:
+        for path, volume in map_generated_volumes(name, service["Spec"]).items():
+            context.err(
+                f"Warning: the data of {service['Spec']['Name']} at {path} remains in the volume "
+                f"{volume}. Before `compose up`, mount a volume with `name: {volume}` at that "
+                "path, or the service starts without that data\n"
+            )
 
 
 def _remove_object(context: Context, kind: str, item: dict[str, Any]) -> bool:
@@ -68,6 +90,15 @@ def _wait_for_tasks(context: Context, name: str) -> None:
         task["Status"].get("State") not in TERMINAL_STATES
         for task in context.client.get("/tasks", query)
     ):
+        time.sleep(POLL_INTERVAL_S)
+
+
+def _wait_for_local_objects(context: Context, name: str, networks: list[dict[str, Any]]) -> None:
+    """Poll until this node has no container or network of the stack, so `compose up` can follow."""
+    query = [("all", "1"), *encode_filters({"label": [f"{NAMESPACE_LABEL}={name}", ATOMIC_TASK]})]
+    while context.client.get("/containers/json", query):
+        time.sleep(POLL_INTERVAL_S)
+    while any(context.client.find(f"/networks/{network['Id']}") for network in networks):
         time.sleep(POLL_INTERVAL_S)
 
 

@@ -84,7 +84,14 @@ def run_compose_history(context: ComposeContext, flags: Flags, names: list[str])
         from sampan.compose.fallback.history import convert_change
 
         releases = list(map(convert_change, context.api.list_changes(project)))
-    if flags.get_text("format") == "json":
+    print_history(context, releases, flags.get_text("format"), names)
+
+
+def print_history(
+    context: ComposeContext, releases: list[ReleaseViewJson], output_format: str, names: list[str]
+) -> None:
+    """Print the releases, newest first, and warn about services that were modified since."""
+    if output_format == "json":
         for release in reversed(releases):
             if any(_list_rows(release, names)):
                 context.println(encode(release))
@@ -94,13 +101,10 @@ def run_compose_history(context: ComposeContext, flags: Flags, names: list[str])
     for release in releases:
         if modified := release.get("Modified"):
             context.warn(f"changed outside a recorded change: {', '.join(modified)}")
-    context.cli.out(listing.render(rows, flags.get_text("format")))
+    context.cli.out(listing.render(rows, output_format))
 
 
-HISTORY = ComposeSubcommand(
-    run_compose_history,
-    "[SERVICE...]",
-    flags=(
-        Flag("--format string", "Format the output: table, json or a Go template", default="table"),
-    ),
+HISTORY_FORMAT_FLAG = Flag(
+    "--format string", "Format the output: table, json or a Go template", default="table"
 )
+HISTORY = ComposeSubcommand(run_compose_history, "[SERVICE...]", flags=(HISTORY_FORMAT_FLAG,))

@@ -16,7 +16,7 @@ from sampan.cli.commands.compose.jobs import ProjectJobs
 from sampan.cli.commands.compose.main import CHANGES_STATUS, ComposeSubcommand
 from sampan.cli.commands.compose.releases.identity import identify_project
 from sampan.compose.api import Json
-from sampan.compose.apply.changes import PlanOutdated, ProjectChanges, make_change_id
+from sampan.compose.apply.changes import BaseChanges, PlanOutdated, ProjectChanges, make_change_id
 from sampan.compose.apply.target import translate_files, translate_hooks
 from sampan.compose.model.model import Project
 from sampan.compose.plan.observe import list_containers
@@ -32,6 +32,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.wire.projects.records import (
         DataRollbackResultJson,
+        DiscardResultJson,
         RollbackRequestJson,
         RunningChangeViewJson,
     )
@@ -157,14 +158,7 @@ def _end_running_change(
     changes = ProjectChanges(context.api, name, StepDisplay(), context.warn)
     changes.refresh_head()
     is_rollback = changes.running is not None and changes.running["Command"] == "rollback"
-    result = changes.discard(force=is_confirmed)
-    if result["Migrating"]:
-        warning = (
-            f"{', '.join(result['Migrating'])} may be migrating data, and would be killed halfway"
-        )
-        if not (os.isatty(0) and context.cli.confirm(f"WARNING! {warning}.")):
-            raise Conflict(f"nothing was changed: {warning}", hint="to accept that, add --yes")
-        result = changes.discard(force=True)
+    result = discard_with_consent(context, changes, is_confirmed=is_confirmed)
     if not result["Number"]:
         return False
     request["Cancelled"] = result["Number"]
@@ -183,6 +177,21 @@ def _end_running_change(
             hint="repeat the rollback, or deploy with `sampan compose up -d`",
         )
     return True
+
+
+def discard_with_consent(
+    context: ComposeContext, changes: BaseChanges, *, is_confirmed: bool
+) -> DiscardResultJson:
+    """End the running change. Raises Conflict if the user won't have a migration interrupted."""
+    result = changes.discard(force=is_confirmed)
+    if result["Migrating"]:
+        warning = (
+            f"{', '.join(result['Migrating'])} may be migrating data, and would be killed halfway"
+        )
+        if not (os.isatty(0) and context.cli.confirm(f"WARNING! {warning}.")):
+            raise Conflict(f"nothing was changed: {warning}", hint="to accept that, add --yes")
+        result = changes.discard(force=True)
+    return result
 
 
 def _await_cancellation(

@@ -1,0 +1,1 @@
+"""Plan `stack deploy --atomic`, which gives a file the meaning that it has on one server."""
