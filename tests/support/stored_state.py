@@ -43,6 +43,7 @@ NOT_SAVED = {
     "document pushed": "only spares a later push some uploads",
     **dict.fromkeys(("document trash", "document pruned-image"), "was removed on purpose"),
     "document paused-for-copy": "an earlier version's pauses, which end with their machine",
+    "document stack-adoptions": "a running adoption, which can't continue on another machine",
     "document project-changes": "a running deploy, which can't continue on another machine",
     "document project-history": "its images and snapshots aren't saved either",
     "document update-unfinished": "its way back is the project's history, which isn't saved",

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from sampan.daemon.adoption.volume_check import AdoptedVolumeCheck
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.internet.domains import make_domain_targets
@@ -194,7 +195,9 @@ class ContainerWiring:
             **self._shared, find_sandbox=self._subsystems.network.get_sandbox_path
         )
         egress = make_egress_checks(core, self._subsystems, listeners.full_sockets)
-        return self.retained_tags, egress, self.sockets, make_domain_targets(core), self._gate
+        adopted = AdoptedVolumeCheck(**self._shared)
+        domains = make_domain_targets(core)
+        return adopted, self.retained_tags, egress, self.sockets, domains, self._gate
 
     def _make_resources(self) -> None:
         """Make the providers of a container's mounts, network and files."""

@@ -8,6 +8,7 @@ import os
 
 from msgspec import Struct
 
+from sampan.daemon.adoption.routes import start_adoptions
 from sampan.daemon.backups import make_backups
 from sampan.daemon.building import BuildWiring, make_builds
 from sampan.daemon.configuration.config import DaemonConfig
@@ -137,6 +138,7 @@ async def make_lazy_components(
         *make_volume_routes(subsystems.volumes, swarm),
         *make_copy_routes(copier),
         *make_deploy_routes(deploys),
+        *await start_adoptions(core, containers, deploys, jobs, swarm),
         *updates.make_routes(),
         *await _start_trash(
             core, networks, subsystems, images, containers, swarm=swarm, recorder=recorder.recorder
