@@ -16,20 +16,26 @@ from sampan.swarm.orchestrator.update import SlotOrchestrator
 from sampan.swarm.reconciler import ChangeGroup
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent
+from sampan.swarm.task_settings import has_readiness
 
 
 def split_surplus(
-    slots: Iterable[Slot], count: int, *, running_first: bool = False
+    slots: Iterable[Slot], count: int, *, keeps_running: bool = False
 ) -> tuple[list[Slot], list[Slot]]:
-    """Split slots into the `count` to keep (evenly spread, running if possible) and the rest."""
+    """Split slots into the `count` to keep (evenly spread, running if possible) and the rest.
+
+    With `keeps_running`, a running task matters more than an even spread.
+    """
     count_by_node: dict[str, int] = {}
     ranked: list[tuple[tuple[bool, int], Slot]] = []
     for slot in sorted(slots, key=lambda slot: (not _is_running(slot), slot[0].slot)):
         node_id = slot[0].node_id if len(slot) == 1 else ""
         count_by_node[node_id] = count_by_node.get(node_id, 0) + 1
         ranked.append(((not node_id, count_by_node[node_id]), slot))
-    ranked.sort(key=lambda entry: (running_first and not _is_running(entry[1]), entry[0]))
+    ranked.sort(key=lambda entry: entry[0])
     ordered = [slot for _, slot in ranked]
+    if keeps_running:
+        ordered.sort(key=lambda slot: not _is_running(slot))
     return ordered[:count], ordered[count:]
 
 
@@ -88,9 +94,9 @@ class ReplicatedServices(SlotOrchestrator[str]):
             else:
                 yield from (plan_desired_state(task, TaskState.REMOVE) for task in slot)
         replicas = get_replicas(service.spec)
-        # A rollback must not keep the failed version's extra replica in place of a running one.
-        is_rollback = service.update_state == "rollback_started"
-        retained, surplus = split_surplus(occupied.values(), replicas, running_first=is_rollback)
+        retained, surplus = split_surplus(
+            occupied.values(), replicas, keeps_running=has_readiness(service)
+        )
         for slot in surplus:
             old_tasks = tasks_by_slot[slot[0].slot]
             yield from (plan_desired_state(task, TaskState.REMOVE) for task in old_tasks)

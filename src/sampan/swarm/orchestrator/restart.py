@@ -14,8 +14,6 @@ one spec version except the oldest are restarts. The reaper retains enough tasks
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from msgspec.structs import replace
-
 from sampan.lib.concurrency.clock import Clock, is_recent
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.baseline import POLL_INTERVAL_NS, is_baseline_pending
@@ -27,7 +25,6 @@ from sampan.swarm.orchestrator.tasks import (
     has_task_terminated,
     is_desired,
     is_on_node,
-    is_serving,
     is_unusable,
     make_successor,
     plan_drain,
@@ -152,7 +149,7 @@ class Restarter(Reconciler[str]):
         if is_baseline_pending(service, self.tables, now_ns):
             self.enqueue_after(key, POLL_INTERVAL_NS)
             return []
-        successor = _inherit_baseline(make_successor(service, now_ns, task, slot), task, slot)
+        successor = make_successor(service, now_ns, task, slot)
         # Leaving a drained node is not a failure, so there is no delay (as in swarmkit).
         drained = node is not None and node.spec.Availability == DRAIN
         delay_ns = 0 if drained else get_restart_policy(task.spec).delay_ns
@@ -171,19 +168,6 @@ class Restarter(Reconciler[str]):
         if has_task_terminated(task):
             return True
         return bool(task.node_id) and is_unusable(self.tables.find(Node, task.node_id))
-
-
-def _inherit_baseline(successor: Task, failed: Task, slot: Iterable[Task]) -> Task:
-    """Return the successor with the failed task's baseline, if an older version still serves.
-
-    That happens after an update that has tolerated the failure.
-    """
-    is_retry = successor.spec_version == failed.spec_version and any(
-        is_serving(task) and task.spec_version != failed.spec_version for task in slot
-    )
-    if is_retry and successor.baseline is None:
-        return replace(successor, baseline=failed.baseline)
-    return successor
 
 
 def _is_transferring_volumes(task: Task, node: Node | None) -> bool:

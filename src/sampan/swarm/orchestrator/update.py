@@ -39,6 +39,7 @@ from sampan.swarm.reconciler import ChangeGroup, Key, Reconciler
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
 from sampan.swarm.store.tables import SlotKey, get_slot_key
+from sampan.swarm.task_settings import has_readiness
 
 PendingUpdate = tuple[Service, list[Slot]]
 
@@ -133,7 +134,7 @@ class Updates:
             if rolling.dirty_slots:
                 await rolling.record_status(mark_started)
             if not rolling.dirty_slots or await rolling.run():
-                await rolling.record_status(mark_finished)
+                await rolling.record_status(self._finish)
         except SampanError as error:
             # The status is still in progress, so the next reconciliation restarts the update.
             logger.warning(log.fields("update failed", service=service_id, error=error.message))
@@ -142,21 +143,34 @@ class Updates:
                 del self._running[service_id]
         self._restart_if_dirty(rolling)
 
+    def _finish(self, service: Service, now_ns: int) -> Service | None:
+        """Complete the update, unless a service with readiness checks has dirty slots again.
+
+        Their replacement needs the same baseline, and a rollback must not end as an update.
+        """
+        if has_readiness(service) and self.has_dirty(service, self._list_slots(service)):
+            return None
+        return mark_finished(service, now_ns)
+
     def _restart_if_dirty(self, rolling: RollingUpdate) -> None:
         """Request another update if the service has dirty slots after this one.
 
-        Does nothing if the service is gone, or the update was stopped by failures or replaced no
-        slots.
+        Does nothing if the service is gone, or the update was stopped by failures. A service
+        without readiness checks gets no other update either if this one replaced no slots.
         """
         service = self._store.tables.find(Service, rolling.service.id)
-        if service is None or rolling.stopped or not rolling.dirty_slots:
+        if service is None or rolling.stopped:
             return
+        slots = self._list_slots(service)
+        if (rolling.dirty_slots or has_readiness(service)) and self.has_dirty(service, slots):
+            self.request_update(service, slots)
+
+    def _list_slots(self, service: Service) -> list[Slot]:
         slots: dict[SlotKey, Slot] = {}
         for task in self._store.tables.list_service_tasks(service.id):
             if is_desired(task):
                 slots.setdefault(get_slot_key(task), []).append(task)
-        if self.has_dirty(service, slots.values()):
-            self.request_update(service, list(slots.values()))
+        return list(slots.values())
 
 
 class SlotOrchestrator(Reconciler[Key]):

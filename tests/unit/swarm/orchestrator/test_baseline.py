@@ -4,7 +4,9 @@ from asyncio import sleep
 
 import pytest
 
+from sampan.swarm.orchestrator.tasks import make_task
 from sampan.swarm.states import NodeState, TaskState
+from sampan.swarm.store.interface import Create
 from simulation.agents import Behaviour
 from simulation.objects import job
 from simulation.virtual import until
@@ -77,6 +79,26 @@ async def test_a_new_leader_waits_for_the_starting_task(swarm, order, fewest):
     await until(lambda: web.status == "completed" or len(web.running) < fewest)
     assert web.images == {"new": 2}
     assert len({task.baseline for task in web.running}) == 1
+
+
+async def test_a_rollback_to_fewer_replicas_keeps_the_serving_task(swarm):
+    web = await start(swarm, NEVER_READY, replicas=1, FailureAction="rollback")
+    (old,) = web.running
+    await web.update(image="new", replicas=2)
+    await sleep(60)
+    assert (web.status, [task.id for task in web.wanted]) == ("rollback_completed", [old.id])
+
+
+async def test_a_rollback_that_finds_more_to_replace_ends_as_a_rollback(swarm):
+    web = await start(swarm, NEVER_READY, FailureAction="rollback")
+    await web.update(image="new")
+    broken = web.record
+    await web.until_status("rollback_started")
+    await sleep(1)
+    late = make_task(broken, swarm.clock.now_ns(), slot=2, desired=TaskState.READY)
+    await swarm.store.apply(Create(late))
+    await sleep(60)
+    assert (web.status, len(web.wanted)) == ("rollback_completed", 2)
 
 
 async def test_a_rollback_need_not_answer_with_success(swarm):
