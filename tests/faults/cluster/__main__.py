@@ -12,7 +12,7 @@ import traceback
 from pathlib import Path
 
 from faults.cluster import certificates, events, speed
-from faults.cluster.shop import Shop
+from faults.cluster.shop import SERVICE, Shop
 from faults.outcome import Outcome, check_log
 from integration.swarm.entry_lab import open_entry_lab
 from support.programs import CONDA
@@ -36,6 +36,14 @@ def run_deploys(cluster, outcome):
     events.scale(shop, outcome)
     for node in cluster.nodes[-2:]:
         events.drain_node(shop, outcome, node)
+    shop.scale(1)
+    single = Outcome()
+    for order in ("start-first", "stop-first"):
+        events.update(shop, single, order)
+    events.deploy_broken_release(shop, single)
+    host = next(node for node in cluster.nodes if cluster.swarm.containers(node, SERVICE))
+    events.drain_node(shop, single, host)
+    outcome.add("one replica", single)
 
 
 def run_failures(cluster, outcome):

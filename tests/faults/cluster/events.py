@@ -79,10 +79,10 @@ def drain_node(shop, outcome, node):
 
 
 def _ensure_replica(shop, node):
+    """Give each node one replica if this node has none."""
     if not shop.swarm.containers(node, SERVICE):
-        replicas = shop.replicas
         shop.scale(2 * len(shop.cluster.nodes))
-        shop.scale(replicas)
+        shop.scale(len(shop.cluster.nodes))
     assert shop.swarm.containers(node, SERVICE), f"{node.name} has no replica"
 
 

@@ -81,12 +81,14 @@ async def test_a_new_leader_waits_for_the_starting_task(swarm, order, fewest):
     assert len({task.baseline for task in web.running}) == 1
 
 
-async def test_a_rollback_to_fewer_replicas_keeps_the_serving_task(swarm):
-    web = await start(swarm, NEVER_READY, replicas=1, FailureAction="rollback")
+async def test_scaling_down_during_an_update_keeps_the_serving_task(swarm):
+    web = await start(swarm, NEVER_READY, replicas=1)
     (old,) = web.running
     await web.update(image="new", replicas=2)
+    await until(lambda: len(web.tasks(TaskState.STARTING)) == 2)
+    await web.update(replicas=1)
     await sleep(60)
-    assert (web.status, [task.id for task in web.wanted]) == ("rollback_completed", [old.id])
+    assert [task.id for task in web.running] == [old.id]
 
 
 async def test_a_rollback_that_finds_more_to_replace_ends_as_a_rollback(swarm):
