@@ -12,6 +12,7 @@ from pathlib import Path
 
 from faults.deploys.generation import STYLES, generate
 from faults.deploys.history import play_history
+from faults.deploys.stack.history import play_stack_history
 
 
 def parse_options():
@@ -19,7 +20,9 @@ def parse_options():
     parser.add_argument("seeds", nargs="*", type=int, default=range(1, 6), metavar="SEED")
     parser.add_argument("--operations", type=int, default=12, help="the length of a history (12)")
     parser.add_argument("--only", nargs="+", type=int, metavar="INDEX", help="run these operations")
-    parser.add_argument("--style", choices=STYLES, help="override the seed's update settings")
+    target = parser.add_mutually_exclusive_group()
+    target.add_argument("--stack", action="store_true", help="deploy a stack on three managers")
+    target.add_argument("--style", choices=STYLES, help="override the seed's update settings")
     parser.add_argument(
         "--faults", type=float, default=0.45, help="the share of changes with a fault (0.45)"
     )
@@ -37,15 +40,18 @@ def main():
         options.logs = options.logs or Path(tempfile.mkdtemp(prefix="sampan-deploy-logs-"))
         options.logs.mkdir(parents=True, exist_ok=True)
         print(f"The logs are in {options.logs}")
+    play = play_stack_history if options.stack else play_history
     status = 0
     for seed in options.seeds:
-        project, operations = generate(seed, options.operations, options.faults)
+        project, operations = generate(
+            seed, options.operations, options.faults, is_stack=options.stack
+        )
         project.style = options.style or project.style
         operations = {index: operations[index] for index in options.only or operations}
         if options.list:
             lines = [f"{index}: {operation}" for index, operation in operations.items()]
         else:
-            outcome = play_history(project, operations, options.logs / f"seed-{seed}.log")
+            outcome = play(project, operations, options.logs / f"seed-{seed}.log")
             figures = ", ".join(f"{count} {name}" for name, count in outcome.figures.items())
             lines = [f"{figures}, {len(outcome.faults)} findings", *outcome.faults]
             status |= bool(outcome.faults)

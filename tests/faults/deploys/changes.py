@@ -7,7 +7,7 @@ from faults.deploys.invariants import drop_scale, is_bad
 from faults.deploys.machine import CRASHES, HARMLESS_FAULTS, STOPS, USER_FAULTS
 
 UP = ("up", "-d", "--remove-orphans", "--yes")
-_REFUSAL = re.compile(
+REFUSAL = re.compile(
     "nothing to roll back|nothing was rolled back|no snapshot|did not make a working"
     "|is not a release|not in the history"
 )
@@ -117,7 +117,7 @@ class CheckedChanges:
         if is_claimed and drop_scale(state.replicas) != expected:
             self._report("history", f"release {number} was {expected}, but {state.replicas} runs")
         if result.status and result.fault in HARMLESS_FAULTS:
-            if not _REFUSAL.search(result.output):
+            if not REFUSAL.search(result.output):
                 self._report("exit", f"the rollback fails: {result.ending}")
             elif state.replicas != before.replicas and not result.fault:
                 self._report("release", f"a refused rollback has installed {state.replicas}")

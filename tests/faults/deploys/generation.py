@@ -44,6 +44,19 @@ _FAULTS = {
     "stop": 1,
     "rm": 1,
 }
+_STACK_KINDS = {kind: weight for kind, weight in _CHANGES.items() if kind != "roll_back_data"} | {
+    kind: _OTHERS[kind] for kind in ("deploy_twice", "end_hanging_deploy", "remove", "prune")
+}
+_STACK_FAULTS = {
+    "kill-leader": 7,
+    "cut-leader": 6,
+    "lose-node": 5,
+    "ctrl-c": 2,
+    "kill-client": 1,
+    "prune": 1,
+    "rollback": 1,
+    "rollback-now": 2,
+}
 
 
 @dataclass(frozen=True)
@@ -57,7 +70,7 @@ class Operation:
         return f"{self.kind} with {self.fault} after {self.delay_s} s" if self.fault else self.kind
 
 
-def generate(seed, count, fault_share):
+def generate(seed, count, fault_share, *, is_stack=False):
     """Return the first version of the project, and the operations by index."""
     rng = random.Random(seed)
 
@@ -71,11 +84,17 @@ def generate(seed, count, fault_share):
     )
     for role in ("web", "worker", "store", *rng.choice([(), ("migrate",)])):
         project.add_service(role, role)
+    kinds = _STACK_KINDS if is_stack else _CHANGES | _OTHERS
+    faults = _STACK_FAULTS if is_stack else _FAULTS
+    max_delay_s = 15 if is_stack else 6
+    if is_stack:
+        project.style = "atomic"
+        project.has_health_check = True  # it has no domain to probe
     operations = {}
     for index in range(count):
-        kind = choose(_CHANGES | _OTHERS)
-        fault = choose(_FAULTS) if kind in _CHANGES and rng.random() < fault_share else ""
+        kind = choose(kinds)
+        fault = choose(faults) if kind in _CHANGES and rng.random() < fault_share else ""
         operations[index] = Operation(
-            kind, rng.randrange(10**6), fault, round(rng.random() ** 2 * 6, 2)
+            kind, rng.randrange(10**6), fault, round(rng.random() ** 2 * max_delay_s, 2)
         )
     return project, operations

@@ -34,6 +34,10 @@ def play_history(project, operations, log_path):
         except AssertionError as error:
             machine.report("abandoned", error)
         check_log(server, outcome)
+    return summarize(outcome, operations, machine, writer)
+
+
+def summarize(outcome, operations, machine, writer):
     outcome.faults += machine.findings
     outcome.figures.update(
         {
@@ -45,9 +49,7 @@ def play_history(project, operations, log_path):
     return outcome
 
 
-def _play(project, operations, machine, writer):
-    invariants = Invariants(machine, writer, is_plain=project.style == "plain")
-    performer = Operations(project, machine, writer, invariants)
+def perform_all(performer, operations, machine, writer):
     performer.perform(Operation("deploy_same"))
     assert not machine.findings, "the first deploy has failed"
     with writer.running():
@@ -55,6 +57,11 @@ def _play(project, operations, machine, writer):
             machine.position = f"operation {index} ({operation})"
             machine.log(f"===== {machine.position}")
             performer.perform(operation)
+
+
+def _play(project, operations, machine, writer):
+    invariants = Invariants(machine, writer, is_plain=project.style == "plain")
+    perform_all(Operations(project, machine, writer, invariants), operations, machine, writer)
     machine.run("compose", "-p", "shop", "down", "-v", "--remove-orphans")
     invariants.await_settled()
     server = machine.server

@@ -142,7 +142,10 @@ class Machine:
     def _inject(self, fault, client):
         self.log(f"FAULT {fault} during {self.find_running_change()}")
         self.fault_count += 1
-        actions = {
+        self.map_faults(client)[fault]()
+
+    def map_faults(self, client):
+        return {
             "ctrl-c": lambda: client.send_signal(signal.SIGINT),
             "kill-client": client.kill,
             "kill-daemon": self.server.restart,
@@ -155,4 +158,3 @@ class Machine:
             "stop": lambda: self.run_docker_compose("stop"),
             "rm": lambda: self.run("rm", "-f", self.list_containers()[0]["Names"][0][1:]),
         }
-        actions[fault]()

@@ -28,12 +28,14 @@ _BAD_MODES = {
 class Operations:
     """`project` is always the last good version of the user's files."""
 
+    changes_type = CheckedChanges
+
     def __init__(self, project, machine, writer, invariants):
         self._project = project
         self._machine = machine
         self._writer = writer
         self._invariants = invariants
-        self._changes = CheckedChanges(machine, writer, invariants)
+        self._changes = self.changes_type(machine, writer, invariants)
         self._versions = itertools.count(2)
         self._operation = Operation("deploy_same")
         self._rng = random.Random(0)
@@ -55,6 +57,9 @@ class Operations:
 
     def _deploy_any(self):
         self._rng.choice([self.deploy_same, self.deploy_good, self.deploy_bad])()
+
+    def spawn_deploy(self, file):
+        return self._machine.spawn("compose", "-f", file, *UP)
 
     def deploy_same(self):
         self._changes.deploy(self._operation, self._project)
@@ -106,7 +111,7 @@ class Operations:
         for name, project in projects.items():
             self._bump(project)
             self._machine.write_project(project, name)
-        clients = [self._machine.spawn("compose", "-f", name, *UP) for name in projects]
+        clients = [self.spawn_deploy(name) for name in projects]
         failures = [result for result in map(self._machine.finish, clients) if result.status]
         state = self._invariants.check(has_succeeded=not failures)
         for result in failures:

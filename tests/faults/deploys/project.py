@@ -7,7 +7,7 @@ from integration.harness import PATIENCE
 
 DOMAIN = "shop.test"
 HANGING_HOOK = "sleep 99999"
-_APP = Path(__file__).with_name("app")
+APP = Path(__file__).with_name("app")
 _HEALTH_CHECK = {
     "test": "wget -q -O /dev/null http://127.0.0.1:8000/",
     "interval": "2s",
@@ -95,7 +95,7 @@ class ShopProject:
             "environment": {"V": str(service.version), "MODE": service.mode},
             "labels": {"version": service.label, "role": role},
             "networks": {"back": {}},
-            "volumes": [f"{_APP}:/app:ro"],
+            "volumes": [f"{APP}:/app:ro"],
             "stop_grace_period": "1m",
             "depends_on": {},
         }

@@ -49,10 +49,16 @@ class Writer:
             stopped.set()
             thread.join()
 
+    def locate_volume(self):
+        return Path(self._server.call("GET", "/volumes/shop_data")["Mountpoint"])
+
+    def list_stored(self):
+        log = self.locate_volume() / "log"
+        return log.read_text().split() if log.exists() else []
+
     def list_lost(self):
         expected = [name for name in self.acknowledged if name not in self._reverted]
-        log = Path(self._server.call("GET", "/volumes/shop_data")["Mountpoint"], "log")
-        stored = set(log.read_text().split()) if log.exists() else set()
+        stored = set(self.list_stored())
         return [name for name in expected if name not in stored]
 
     def accept_revert(self, retained_count):
