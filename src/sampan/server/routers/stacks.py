@@ -98,6 +98,9 @@ class StackRouter(BaseComponent):
     async def _roll_back(self, call: EngineCall) -> web.StreamResponse:
         request = await call.body(StackRollbackRequest)
         try:
+            await self._stacks.check_rollback_volumes(
+                call.subject, request, self.swarm.list_node_volumes
+            )
             await self._stacks.roll_back(call.subject, request, await describe_client())
         except StackChanged:
             return call.reply({"Result": "outdated"})

@@ -1,7 +1,7 @@
 """The API's operations on atomic stacks. Any manager stores a change, and the leader runs it."""
 
 import re
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -22,6 +22,7 @@ from sampan.swarm.releases.record import ReleaseTarget, ServicePhase
 from sampan.swarm.releases.reports import StackReports
 from sampan.swarm.releases.targets import TargetPlanner
 from sampan.swarm.store.interface import Change, Create, ObjectNameTaken, Remove, Store, Update
+from sampan.wire.node_volumes import NodeVolumes
 from sampan.wire.projects.commands import format_stack_rollback_command
 from sampan.wire.projects.deploys import ChangeEvent, DiscardResult, ProjectHead, ReleaseView
 from sampan.wire.projects.stacks import (
@@ -118,6 +119,19 @@ class SwarmStacks(BaseComponent):
         if undelivered := previews.find_undelivered(self._read_history(stack), request):
             return undelivered
         return previews.preview_rollback(*self._admit_rollback(stack, request))
+
+    async def check_rollback_volumes(
+        self,
+        stack: str,
+        request: StackRollbackRequest,
+        list_node_volumes: Callable[[], Awaitable[Sequence[NodeVolumes]]],
+    ) -> None:
+        """Raise Conflict if a rollback would start a service on a volume that was removed."""
+        if self._is_stored(stack, request.Id, request.Last):
+            return
+        _, target = self._admit_rollback(stack, request)
+        if volume_nodes := pins.map_returning_volumes(target):
+            pins.check_volumes_exist(volume_nodes, await list_node_volumes())
 
     async def roll_back(self, stack: str, request: StackRollbackRequest, owner: str) -> None:
         """Store a rollback as `deploy` stores a deploy. Also raises as `preview_rollback` does."""

@@ -118,13 +118,11 @@ def count_worst_slot(tasks: Sequence[Task]) -> int:
 
 def has_stopping_tasks(tables: Tables, service_name: str) -> bool:
     """Return whether old tasks still drain or stop on live nodes, even of a removed service."""
-    return any(
-        task.service_name == service_name
-        and is_on_node(task)
-        and not (is_desired(task) and tables.find(Service, task.service_id))
-        and not is_node_lost(tables, task)
-        for task in tables.all(Task)
-    )
+    if service := tables.find_named(Service, service_name):
+        tasks = [task for task in tables.list_service_tasks(service.id) if not is_desired(task)]
+    else:
+        tasks = [task for task in tables.all(Task) if task.service_name == service_name]
+    return any(is_on_node(task) and not is_node_lost(tables, task) for task in tasks)
 
 
 def is_node_lost(tables: Tables, task: Task) -> bool:

@@ -90,6 +90,7 @@ class StackHistory:
             self.base,
         ]
         numbers = {entry.number for entry in needed if entry}
+        numbers |= {entry.target.returns_to for entry in self.entries[-1:]}
         return [entry for entry in self.entries[:-HISTORY_LIMIT] if entry.number not in numbers]
 
 

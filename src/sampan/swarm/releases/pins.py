@@ -5,18 +5,20 @@ still name the node with the outdated copy. So a rollback takes the node from th
 and for a service that was removed, from the history's record of its volumes.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from sampan.errors import Conflict
 from sampan.swarm.control.image_ids import get_container
 from sampan.swarm.model import Node, Service
-from sampan.swarm.orchestrator.policies import get_placement
+from sampan.swarm.orchestrator.policies import get_placement, get_replicas
 from sampan.swarm.orchestrator.tasks import sort_by_age
 from sampan.swarm.releases import specs
 from sampan.swarm.releases.history import StackHistory
+from sampan.swarm.releases.record import ReleaseTarget
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.volume_moves import get_move_mode
+from sampan.wire.node_volumes import NodeVolumes
 from sampan.wire.services import ServiceSpec
 
 
@@ -85,6 +87,33 @@ def keep_with_data(
         nodes = {current_node}  # a bind mount
     node_id = min(nodes, default="")
     return _move_pin(tables, spec, node_id) if node_id not in {"", pin} else spec
+
+
+def map_returning_volumes(target: ReleaseTarget) -> dict[str, str]:
+    """Map the volumes that a rollback mounts again to their nodes.
+
+    Jobs and services without replicas are left out, because they may never have created a volume.
+    """
+    returning: dict[str, str] = {}
+    for name in target.planned.keys() & target.services.keys():
+        spec = target.services[name].Spec
+        current = target.previous.get(name)
+        if find_pin(spec) and spec.Mode.Replicated and get_replicas(spec):
+            volumes = list_volumes(spec) - (list_volumes(current.Spec) if current else set())
+            returning |= {volume: find_pin(spec) for volume in volumes if "{{" not in volume}
+    return returning
+
+
+def check_volumes_exist(volume_nodes: Mapping[str, str], nodes: Iterable[NodeVolumes]) -> None:
+    """Raise Conflict if a node reports that it doesn't have one of its volumes."""
+    for node in nodes:
+        expected = {volume for volume, node_id in volume_nodes.items() if node_id == node.NodeID}
+        if not node.Error and (missing := sorted(expected - set(node.Volumes))):
+            raise Conflict(
+                f"nothing was changed: that release needs volumes that {node.Hostname} no longer "
+                f"has: {', '.join(missing)}",
+                hint="restore them on that node, or create empty ones with `sampan volume create`",
+            )
 
 
 def check_pin_kept(tables: Tables, service: Service, spec: ServiceSpec) -> None:

@@ -14,9 +14,8 @@ from sampan.swarm.control.logs import LogSource
 from sampan.swarm.messages import TaskLogOptions
 from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, get_rollout, is_job
-from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES
+from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES, PAUSED_STATES
 from sampan.swarm.orchestrator.tasks import is_on_node
-from sampan.swarm.orchestrator.update import PAUSED_STATES
 from sampan.swarm.releases import convergence, specs
 from sampan.swarm.releases.convergence import Convergence
 from sampan.swarm.releases.run import ReleaseRun

@@ -52,7 +52,8 @@ class ServiceWrites:
         """Plan the new spec. Raises ChangeCancelled or ChangedExternally."""
         if self._phase not in {None, ServicePhase.REMOVED}:
             return []
-        if self._phase is None:  # a service that was removed for a new mode must return
+        # A service that was removed for a new mode must return, but a job must not begin.
+        if self._phase is None or self._runs_job:
             self._check_not_cancelled()
         current = self._current
         previous = None if self._phase else self._previous

@@ -15,6 +15,7 @@ from sampan.swarm.retained_images import list_retained_images
 from sampan.swarm.service_labels import with_replicas
 from sampan.swarm.store.encryption import ObjectCipher, generate_data_key
 from sampan.swarm.store.interface import Create
+from sampan.wire.node_volumes import NodeVolumes
 from sampan.wire.projects.stacks import StackFile, StackRollbackRequest
 from sampan.wire.swarm import SecretSpec
 from simulation.objects import change
@@ -95,6 +96,21 @@ async def test_a_service_cannot_lose_its_pin_or_be_separated_from_a_volume(stack
         await stack.update("db", lambda spec: with_constraints(spec, None))
     await stack.api.remove_history(NAME)
     await stack.update("db", lambda spec: with_constraints(spec, None))
+
+
+async def test_a_rollback_does_not_start_a_service_on_a_removed_volume(stack):
+    node = NodeVolumes(NodeID=stack.nodes[0], Hostname="node-0", Volumes=["new"])
+    await stack.deploy(database(node.NodeID))
+    await stack.deploy(database(node.NodeID, volumes=["new"]))
+
+    async def list_volumes():
+        return [node]
+
+    request = StackRollbackRequest(Id="rollback", Last=2)
+    with pytest.raises(Conflict, match="node-0 no longer has: data"):
+        await stack.api.check_rollback_volumes(NAME, request, list_volumes)
+    node.Volumes.append("data")
+    await stack.api.check_rollback_volumes(NAME, request, list_volumes)
 
 
 async def test_files_networks_and_images_remain_until_their_release_expires(stack):
