@@ -39,7 +39,7 @@ def test_an_older_manager_prevents_only_atomic_changes(tmp_path):
         ):
             with pytest.raises(RuntimeError, match="every manager: upgrade or demote node2"):
                 new.sampan(*command)
-        with pytest.raises(RuntimeError, match="stack deploy --atomic needs"):
+        with pytest.raises(RuntimeError, match="too old for stack deploy --atomic"):
             old.sampan(*deploy, "--atomic", "blog")
         assert "blog" not in new.docker("network", "ls").stdout + new.docker("stack", "ls").stdout
 

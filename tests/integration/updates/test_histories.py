@@ -1,4 +1,4 @@
-"""Fixed seeds of `scripts/reliability deploys`, one for each style of update settings, and a stack."""
+"""Fixed seeds of `scripts/reliability deploys`: each style of update settings, and a stack."""
 
 import pytest
 

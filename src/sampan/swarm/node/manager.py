@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.control.nodes import ManagerState
@@ -56,6 +57,7 @@ from sampan.swarm.peer.client import ManagerCaller
 from sampan.swarm.peer.credentials import NodeCredentials
 from sampan.swarm.peer.methods import PeerMethod, Reply, RequestBody
 from sampan.swarm.peer.server import PeerServer
+from sampan.swarm.releases.recovery import cancel_recovered_changes
 from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
 from sampan.swarm.store.interface import Create, ObjectMissing, Store, Update, update_node
@@ -141,6 +143,7 @@ class ManagerRole:
             peer_url = self.process.settings.peer_url
             await create_first_objects(store, self._identity, members, peer_url)
             if force_new_cluster:
+                await cancel_recovered_changes(store, gotime.now_ns())
                 await become_only_manager(store, self._identity, self._members, peer_url)
             await self._serve(stack, store, listener)
             self.ready.set()

@@ -7,9 +7,11 @@ import pytest
 from sampan.errors import Conflict, Unavailable
 from sampan.swarm.control.image_ids import get_container
 from sampan.swarm.model import Release
+from sampan.swarm.releases.recovery import cancel_recovered_changes
 from sampan.swarm.store.interface import NoQuorum
 from sampan.wire.projects.stacks import StackChanged
 from simulation.stacks import NAME, migration, service
+from simulation.virtual import until
 
 
 def app(migrate, api, web):
@@ -67,6 +69,18 @@ async def test_a_change_ends_the_same_whichever_leader_runs_it(stack, fault):
     assert stack.list_starts("migrate") == ["v1", "v2"]
     assert stack.list_starts("api") == ["v1", "v2", "v3", "v2", "v1"]
     assert stack.states == ["done", "done", "failed", "done", "active"]
+
+
+async def test_a_recovered_swarm_does_not_run_a_migration_that_may_have_run(stack):
+    await stack.deploy(*app("v1", "v1", "v1"))
+    stack.swarm.end_leader()  # as in a snapshot from before the migration's task was created
+    deploy = await stack.begin(*app("v2", "v2", "v2"))
+    await until(lambda: stack.images["migrate"] == "v2")
+    await cancel_recovered_changes(stack.swarm.store, stack.swarm.clock.now_ns())
+    await stack.new_leader()
+    assert "its outcome is unknown" in await stack.await_result(deploy)
+    await asyncio.sleep(30)
+    assert (stack.list_starts("migrate"), stack.images["api"]) == (["v1"], "v1")
 
 
 async def test_a_second_deploy_must_wait_and_plan_again(stack):
