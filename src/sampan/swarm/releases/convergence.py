@@ -41,12 +41,15 @@ class Convergence(Struct, frozen=True):
         return len(self.ready) == self.wanted and not (self.pending or self.outdated)
 
     def describe(self) -> str:
-        """Return the number of ready tasks, and what the next task is waiting for."""
+        """Return the number of ready tasks, and any obstacle that another task reports."""
         text = f"{len(self.ready)} of {self.wanted} tasks are ready"
-        for task in [*self.dead, *self.pending][:1]:
-            reason = task.status.err.partition("\n")[0]
-            text += f", {reason or f'one is {task.status.state.api_name}'}"
-        return text
+        errors = [task.status.err for task in (*self.dead, *self.pending) if task.status.err]
+        return f"{text}; {summarize_error(errors[0])}" if errors else text
+
+
+def summarize_error(error: str) -> str:
+    """Return an error without its log lines."""
+    return error.partition("\n")[0].removesuffix("; its last log lines:")
 
 
 def assess(tables: Tables, service: Service, now_ns: int) -> Convergence:

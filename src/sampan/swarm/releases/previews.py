@@ -2,9 +2,9 @@
 
 from sampan.swarm.domains.checks import list_domain_warnings
 from sampan.swarm.releases import specs
+from sampan.swarm.releases.convergence import summarize_error
 from sampan.swarm.releases.history import StackHistory
 from sampan.swarm.releases.record import ReleaseTarget
-from sampan.swarm.releases.reports import summarize_error
 from sampan.swarm.releases.targets import TargetPlanner
 from sampan.swarm.service_labels import list_label_warnings
 from sampan.swarm.store.tables import Tables

@@ -5,6 +5,7 @@ from sampan.swarm.model import Release, Service
 from sampan.swarm.orchestrator.policies import JOB_MODES, get_mode, is_job
 from sampan.swarm.orchestrator.tasks import is_serving
 from sampan.swarm.releases import convergence, pins, specs
+from sampan.swarm.releases.convergence import summarize_error
 from sampan.swarm.releases.history import StackHistory, is_running
 from sampan.swarm.releases.record import ServicePhase
 from sampan.swarm.store.tables import Tables
@@ -157,11 +158,6 @@ def _list_errors(release: Release) -> list[str]:
     if status.state is ChangeState.CANCELLED:
         errors.append(f"change {release.number} was cancelled: {status.cancel_reason}")
     return errors
-
-
-def summarize_error(error: str) -> str:
-    """Return an error without its log lines."""
-    return error.partition("\n")[0].removesuffix("; its last log lines:")
 
 
 def _view_release(entry: Release, is_active: bool, modified: list[str]) -> ReleaseView:
