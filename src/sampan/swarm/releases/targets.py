@@ -110,7 +110,7 @@ class TargetPlanner:
         leftovers = self.history.map_leftovers()
         base = self.history.base.target.services if self.history.base else {}
         services = {name: old for name, old in self._current.items() if name not in self._expected}
-        for name, old in release.target.services.items():
+        for name, old in self._map_restored(release).items():
             current = self.services.get(name)
             spec = pins.keep_with_data(self._tables, old.Spec, current, self._volume_nodes)
             if scaled := (base if name in leftovers else self._current).get(name):
@@ -128,11 +128,19 @@ class TargetPlanner:
             and not is_working(self._tables, service, self._now_ns)
         )
 
+    def _map_restored(self, release: Release) -> dict[str, StackService]:
+        """Return a release's services, and those that a deploy has recreated after `service rm`."""
+        target = release.target
+        active = self.history.releases[-1].target.services
+        missing = target.planned.keys() & active.keys() if target.command == EXTERNAL else set()
+        return {name: active[name] for name in sorted(missing)} | target.services
+
     def _differs(self, release: Release, active: Release) -> bool:
         """Return whether two releases differ in anything that a rollback restores."""
-        if release.target.services.keys() != active.target.services.keys():
+        restored = self._map_restored(release)
+        if restored.keys() != active.target.services.keys():
             return True
-        for name, service in release.target.services.items():
+        for name, service in restored.items():
             new = active.target.services[name].Spec
             is_only_moved = pins.find_pin(new) and specs.is_same_version(service.Spec, new)
             old = specs.keep_replicas(service.Spec, new)

@@ -62,6 +62,14 @@ async def test_the_history_records_a_plain_stack_and_other_clients(stack):
     assert (rows[3].Changed, stack.view.Modified) == ({"web": "replicas 1 -> 3"}, [])
 
 
+async def test_a_rollback_does_not_repeat_another_clients_removal(stack):
+    await stack.deploy(service("web"), service("api"))
+    await stack.services.remove("shop_web")
+    await stack.deploy(service("web"), service("api", "v2"))
+    await stack.roll_back()
+    assert stack.images == {"web": "v1", "api": "v1"}
+
+
 @pytest.mark.parametrize("way", ["by id", "by name", "removed", "pruned", "failed deploy"])
 async def test_no_rollback_returns_a_service_to_its_earlier_node(stack, way):
     old, new, _ = stack.nodes
