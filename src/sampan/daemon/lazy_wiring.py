@@ -123,6 +123,7 @@ async def make_lazy_components(
     definitions = _make_definitions(
         core, subsystems, containers, networks, stored_jobs=stored_jobs, jobs=jobs, updates=updates
     )
+    usage = _make_disk_usage(core, subsystems, containers, images, builds)
     routes = [
         *make_backup_routes(backups, coverage, pauses),
         *images.make_routes(
@@ -131,9 +132,7 @@ async def make_lazy_components(
         *builds.routes,
         *_start_debugger(core, containers),
         *files.routes(),
-        *DiskUsageRouter(
-            usage=_make_disk_usage(core, subsystems, containers, images, builds)
-        ).routes(),
+        *DiskUsageRouter(usage=usage).routes(),
         *make_login_routes(RegistryLogins(registries=registries)),
         *make_volume_routes(subsystems.volumes, swarm),
         *make_copy_routes(copier),

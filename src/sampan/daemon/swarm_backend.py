@@ -22,7 +22,7 @@ from sampan.server.routers.networks import NetworksBackend
 from sampan.wire.extensions.labels import PREFIX
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
-from sampan.wire.node_volumes import NodeVolumes
+from sampan.wire.projects.node_volumes import NodeVolumes
 from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmInfo
 
 if TYPE_CHECKING:

@@ -7,11 +7,13 @@ SwarmApi    what the API's routers call
 
 import re
 from collections.abc import Sequence
+from typing import Protocol
 
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
+from sampan.daemon.images import ImageWiring
 from sampan.daemon.instance import Instance
-from sampan.daemon.lazy_wiring import LazyComponents
+from sampan.daemon.internet.domains import DomainWiring
 from sampan.daemon.subsystems import Subsystems
 from sampan.daemon.swarm_networks import AllNetworks
 from sampan.daemon.tasks.controller import TaskEngine
@@ -25,6 +27,7 @@ from sampan.daemon.tasks.volumes import MovingVolumes
 from sampan.engine.containers.create.names import generate_name
 from sampan.engine.info import SystemInfo
 from sampan.linux.net.netlink import Netlink
+from sampan.recorder.routes import RecorderRouter
 from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.membership.addresses import HostInterface
 from sampan.swarm.membership.files import MembershipFiles
@@ -38,6 +41,17 @@ LOOPBACK = "lo"
 _INTERNAL_BRIDGES = re.compile(r"br-[0-9a-f]{12}|sampan[0-9a-f]*|docker0|docker_gwbridge|virbr\d+")
 
 
+class _LazyParts(Protocol):
+    """The lazily loaded components that the swarm builds on."""
+
+    @property
+    def images(self) -> ImageWiring: ...
+    @property
+    def domains(self) -> DomainWiring: ...
+    @property
+    def recorder(self) -> RecorderRouter: ...
+
+
 class SwarmWiring:
     """All parts of this node's swarm; swarm_backend.py creates it on first use."""
 
@@ -45,39 +59,14 @@ class SwarmWiring:
         self,
         core: Core,
         subsystems: Subsystems,
-        lazy: LazyComponents,
+        lazy: _LazyParts,
         containers: ContainerWiring,
         system: SystemInfo,
     ) -> None:
         instance = core.instance
-        images = lazy.images
-        userns = subsystems.remapping.userns
         files = MembershipFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
-        self.moving = MovingVolumes(
-            copies=VolumeCopyStore(instance.volumes, subsystems.volume_store),
-            volumes=subsystems.volume_store,
-            users=core.claims.users,
-            events=core.events,
-            workers=core.workers,
-        )
-        engine = TaskEngine(
-            lifecycle=containers.lifecycle,
-            containers=core.containers,
-            shared_images=SharedImages(
-                core.storage.images,
-                core.storage.content,
-                images.puller,
-                images.saver,
-                images.loader,
-                core.workers,
-            ),
-            network=subsystems.network,
-            connections=containers.connections,
-            events=core.events,
-            files=PayloadFiles(instance.exec_root / "payloads", userns.ids if userns else None),
-            moving=self.moving,
-            workers=core.workers,
-        )
+        engine = _make_task_engine(core, subsystems, lazy.images, containers)
+        self.moving = engine.moving
         self.data = NodeData(lazy.recorder.backups)
         self._domains = SwarmDomainReports(
             lazy.domains, self.data, lazy.recorder.recorder.problems.open, self._is_leaderless
@@ -129,6 +118,38 @@ class SwarmWiring:
         """Generate a random name that no service of the swarm has."""
         tables = self._node.get_store().tables
         return generate_name(lambda name: tables.find_named(Service, name) is not None)
+
+
+def _make_task_engine(
+    core: Core, subsystems: Subsystems, images: ImageWiring, containers: ContainerWiring
+) -> TaskEngine:
+    instance = core.instance
+    userns = subsystems.remapping.userns
+    moving = MovingVolumes(
+        copies=VolumeCopyStore(instance.volumes, subsystems.volume_store),
+        volumes=subsystems.volume_store,
+        users=core.claims.users,
+        events=core.events,
+        workers=core.workers,
+    )
+    return TaskEngine(
+        lifecycle=containers.lifecycle,
+        containers=core.containers,
+        shared_images=SharedImages(
+            core.storage.images,
+            core.storage.content,
+            images.puller,
+            images.saver,
+            images.loader,
+            core.workers,
+        ),
+        network=subsystems.network,
+        connections=containers.connections,
+        events=core.events,
+        files=PayloadFiles(instance.exec_root / "payloads", userns.ids if userns else None),
+        moving=moving,
+        workers=core.workers,
+    )
 
 
 def _list_interfaces(instance: Instance) -> Sequence[HostInterface]:

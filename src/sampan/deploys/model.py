@@ -11,7 +11,7 @@ from sampan.wire.projects.replacement import DataRollbackRequest, ProjectChange
 
 
 class ChangePlan(Struct, frozen=True, kw_only=True):
-    """What the steps of a change are planned from. `entry` is its history entry."""
+    """The input from which a change's steps are planned. `entry` is its history entry."""
 
     key: str  # the name of a project or stack, or the lineage of a container without a project
     entry: ProjectChange

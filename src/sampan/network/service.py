@@ -26,7 +26,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 from sampan.linux.namespaces import NetnsFactory
-from sampan.linux.tcp_counters import TcpCounters, read_tcp_counters
+from sampan.linux.net.tcp_counters import TcpCounters, read_tcp_counters
 from sampan.network.bridge.sandbox import NewSandbox, open_socket
 from sampan.network.dns.resolvers import DnsSockets, Resolvers, ResolverSettings, ShareAnswer
 from sampan.network.dns.table import NameTable

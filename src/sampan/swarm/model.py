@@ -205,7 +205,7 @@ class BaselineRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class TaskBaseline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a service's previous version served (orchestrator/baseline.py)."""
+    """The ports and sites of a service's previous version (orchestrator/baseline.py)."""
 
     request_id: int = 0
     ports: tuple[int, ...] = ()

@@ -11,7 +11,7 @@ from sampan.compose.model.model import ComposeNetwork, FileObject, Project
 from sampan.compose.stack.container import NAMESPACE_LABEL, add_stack_label, prefix_with_stack
 from sampan.compose.stack.spec import IMAGE_LABEL, make_service_spec
 from sampan.errors import InvalidArgument
-from sampan.wire.service_differences import has_same_tasks
+from sampan.wire.projects.service_differences import has_same_tasks
 
 GLOBAL_NETWORKS = frozenset({"host", "none", "bridge"})
 PinImage = Callable[[Json], str]  # pins a spec's image to a digest; returns a warning or ""

@@ -14,7 +14,7 @@ from sampan.compose.stack.objects import (
     pair_files,
     pair_services,
 )
-from sampan.wire.service_differences import list_differences, must_replace_tasks
+from sampan.wire.projects.service_differences import list_differences, must_replace_tasks
 
 KEEP = "keep"
 ON_UPDATE_LABEL = "org.sampan.on-update"  # this label allows new content in a secret or config

@@ -40,7 +40,7 @@ Report = Callable[[ChangeEvent], None]
 
 
 class SuspendedProject(Struct, frozen=True, kw_only=True):
-    """What `restore` needs. It is stored, so new fields need defaults."""
+    """The state that `restore` needs. It is stored, so new fields need defaults."""
 
     name: str
     policies: dict[str, RestartSettings]  # by container ID

@@ -45,7 +45,7 @@ from sampan.errors import (
 from sampan.lib.concurrency.workers import Workers, await_completion
 from sampan.lib.log import fields
 from sampan.lib.structs import BaseComponent
-from sampan.linux.tcp_counters import count_accepted
+from sampan.linux.net.tcp_counters import count_accepted
 from sampan.network.service import NodeNetworking
 from sampan.oci.platform import host_platform, is_compatible
 from sampan.registry import keychain

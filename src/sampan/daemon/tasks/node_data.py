@@ -16,7 +16,7 @@ from sampan.swarm.peer.methods import PeerMethod, Reply
 from sampan.swarm.peer.server import MANAGERS, PeerRoute
 from sampan.swarm.states import NodeState
 from sampan.swarm.volume_moves import get_exchange_address, get_node_name
-from sampan.wire.node_volumes import NodeVolumes
+from sampan.wire.projects.node_volumes import NodeVolumes
 
 LIST_VOLUMES = PeerMethod("/data/volumes", NoneType, NodeVolumes, MANAGERS)
 DESCRIBE_BACKUP = PeerMethod("/data/backup", NoneType, NodeBackup, MANAGERS)

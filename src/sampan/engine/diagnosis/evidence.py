@@ -10,7 +10,7 @@ from msgspec import Struct
 from sampan.engine.containers.record import HEALTH_STARTING, HEALTH_UNHEALTHY, Container, MountPoint
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
 from sampan.engine.diagnosis.environment import HostReference
-from sampan.linux.tcp_counters import TcpCounters
+from sampan.linux.net.tcp_counters import TcpCounters
 
 STARTUP_GRACE_S = 10.0  # how long a container may run without listening on any port
 

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Protocol
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, json_route, with_body
-from sampan.wire.node_volumes import NodeVolumes
+from sampan.wire.projects.node_volumes import NodeVolumes
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, UnlockKey
 

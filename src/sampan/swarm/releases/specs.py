@@ -17,7 +17,8 @@ from sampan.swarm.orchestrator.policies import (
 )
 from sampan.swarm.service_labels import get_schedule_text
 from sampan.swarm.store.tables import Tables
-from sampan.wire import codec, service_differences
+from sampan.wire import codec
+from sampan.wire.projects import service_differences
 from sampan.wire.services import ServiceSpec, UpdatePolicy
 
 

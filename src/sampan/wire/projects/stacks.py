@@ -74,7 +74,7 @@ class ServiceAction(StrEnum):
 
 
 class PlannedService(Wire, frozen=True, kw_only=True):
-    """What a change does to one service. Releases store it, so new fields need defaults."""
+    """A change's effect on one service. Releases store it, so new fields need defaults."""
 
     Name: str
     Action: ServiceAction

@@ -25,7 +25,7 @@ from sampan.engine.diagnosis.evidence import (
     UnwritableMount,
 )
 from sampan.engine.diagnosis.rules import RULES, apply_rules, list_notes
-from sampan.linux.tcp_counters import TcpCounters
+from sampan.linux.net.tcp_counters import TcpCounters
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
 NETWORKS = {"shop": NetworkMembership("1", EndpointSettings())}

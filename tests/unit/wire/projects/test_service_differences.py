@@ -2,7 +2,11 @@
 
 import pytest
 
-from sampan.wire.service_differences import has_same_tasks, list_differences, must_replace_tasks
+from sampan.wire.projects.service_differences import (
+    has_same_tasks,
+    list_differences,
+    must_replace_tasks,
+)
 
 
 def service(*, container=None, replicas=1, **members):
