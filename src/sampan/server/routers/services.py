@@ -50,9 +50,6 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
     async def check_stack(_call: EngineCall, stack: StackCheck) -> None:
         swarm.control.services.check_stack(stack)
 
-    async def rebalance(call: EngineCall) -> object:
-        return await swarm.control.services.rebalance(call.subject)
-
     async def send_logs(call: EngineCall, *, is_task: bool = False) -> web.StreamResponse:
         """Stream a service's or a task's logs, sending the headers immediately."""
         open_logs = (
@@ -70,7 +67,7 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
             "DELETE /services/{id}", lambda call: swarm.control.services.remove(call.subject)
         ),
         json_route("POST /services/{id}/update", with_body(ServiceSpec, update)),
-        json_route("POST /services/{id}/rebalance", rebalance),
+        json_route("POST /services/{id}/rebalance", partial(_rebalance, swarm)),
         json_route("POST /sampan/services/check", with_body(StackCheck, check_stack), 204),
         json_route("GET /sampan/services/{id}/image", check_image),
         EngineRoute("GET", "/services/{id}/logs", send_logs),
@@ -79,6 +76,10 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
         EngineRoute("GET", "/tasks/{id}/logs", partial(send_logs, is_task=True)),
         *StackRouter(swarm).routes(),
     ]
+
+
+async def _rebalance(swarm: Swarm, call: EngineCall) -> object:
+    return await swarm.control.services.rebalance(call.subject)
 
 
 def _read_log_request(call: EngineCall) -> "LogRequest":

@@ -27,7 +27,7 @@ from sampan.swarm.volume_moves import get_node_name
 _FAILED_STATES = frozenset({TaskState.FAILED, TaskState.REJECTED})
 
 
-class Convergence(Struct, frozen=True):
+class TaskCensus(Struct, frozen=True):
     """A service's tasks, compared with its spec."""
 
     wanted: int
@@ -52,7 +52,7 @@ def summarize_error(error: str) -> str:
     return error.partition("\n")[0].removesuffix("; its last log lines:")
 
 
-def assess(tables: Tables, service: Service, now_ns: int) -> Convergence:
+def assess(tables: Tables, service: Service, now_ns: int) -> TaskCensus:
     """Sort the tasks that occupy the service's slots; for a job, those of its current run."""
     slots: dict[SlotKey, list[Task]] = {}
     for task in list_run_tasks(tables, service):
@@ -63,7 +63,10 @@ def assess(tables: Tables, service: Service, now_ns: int) -> Convergence:
         eligible = {node.id for node in nodes if can_run_on(service.spec.TaskTemplate, node)}
         slots = {key: slot for key, slot in slots.items() if slot[0].node_id in eligible}
         wanted = len(eligible)
-    ready, pending, dead, outdated = [], [], [], []
+    ready = []
+    pending = []
+    dead = []
+    outdated = []
     for slot in slots.values():
         for task in list_occupants(service, slot, now_ns):
             has_ended = has_task_terminated(task) or not is_desired(task)
@@ -77,7 +80,7 @@ def assess(tables: Tables, service: Service, now_ns: int) -> Convergence:
                 ready.append(task)
             else:
                 dead.append(task)
-    return Convergence(wanted, ready, pending, dead, outdated)
+    return TaskCensus(wanted, ready, pending, dead, outdated)
 
 
 def is_working(tables: Tables, service: Service, now_ns: int) -> bool:

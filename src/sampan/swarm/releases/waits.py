@@ -17,7 +17,7 @@ from sampan.swarm.orchestrator.policies import get_restart_policy, get_rollout, 
 from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES, PAUSED_STATES
 from sampan.swarm.orchestrator.tasks import is_on_node
 from sampan.swarm.releases import convergence, specs
-from sampan.swarm.releases.convergence import Convergence
+from sampan.swarm.releases.convergence import TaskCensus
 from sampan.swarm.releases.run import ReleaseRun
 from sampan.swarm.releases.writes import ChangedExternally
 from sampan.wire.projects.stacks import StackService
@@ -109,7 +109,7 @@ class ServiceWaits:
         await self._clock.sleep(POLL_INTERVAL_NS)
 
     async def _check_failures(
-        self, service: Service, state: Convergence, failed: list[Task], max_starts: int
+        self, service: Service, state: TaskCensus, failed: list[Task], max_starts: int
     ) -> None:
         """Raise ServiceNotReady if the service won't become ready."""
         is_paused = service.update_state in PAUSED_STATES and bool(state.outdated)
