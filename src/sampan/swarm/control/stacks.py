@@ -22,9 +22,9 @@ from sampan.swarm.releases.record import ReleaseTarget, ServicePhase
 from sampan.swarm.releases.reports import StackReports
 from sampan.swarm.releases.targets import TargetPlanner
 from sampan.swarm.store.interface import Change, Create, ObjectNameTaken, Remove, Store, Update
-from sampan.wire.node_volumes import NodeVolumes
 from sampan.wire.projects.commands import format_stack_rollback_command
 from sampan.wire.projects.deploys import ChangeEvent, DiscardResult, ProjectHead, ReleaseView
+from sampan.wire.projects.node_volumes import NodeVolumes
 from sampan.wire.projects.stacks import (
     ServiceAction,
     StackChanged,

@@ -18,7 +18,7 @@ from sampan.swarm.releases.record import ReleaseTarget
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.volume_moves import get_move_mode
-from sampan.wire.node_volumes import NodeVolumes
+from sampan.wire.projects.node_volumes import NodeVolumes
 from sampan.wire.services import ServiceSpec
 
 

@@ -15,7 +15,7 @@ from sampan.swarm.retained_images import list_retained_images
 from sampan.swarm.service_labels import with_replicas
 from sampan.swarm.store.encryption import ObjectCipher, generate_data_key
 from sampan.swarm.store.interface import Create
-from sampan.wire.node_volumes import NodeVolumes
+from sampan.wire.projects.node_volumes import NodeVolumes
 from sampan.wire.projects.stacks import StackFile, StackRollbackRequest
 from sampan.wire.swarm import SecretSpec
 from simulation.objects import change
