@@ -96,8 +96,7 @@ async def make_lazy_components(
 
     Also resumes jobs and deploys, and cleans up the previous daemon's builds and pauses.
     """
-    # Must run before any layer is added.
-    await core.workers.run(core.storage.snapshots.check_overlay)
+    await core.workers.run(core.storage.snapshots.check_overlay)  # before any layer is added
     registries = Registries(make_registry_settings(core.config, dict(os.environ)))
     images = ImageWiring(core, registries)
     await containers.definitions.correct_labels()
@@ -123,7 +122,6 @@ async def make_lazy_components(
     definitions = _make_definitions(
         core, subsystems, containers, networks, stored_jobs=stored_jobs, jobs=jobs, updates=updates
     )
-    usage = _make_disk_usage(core, subsystems, containers, images, builds)
     routes = [
         *make_backup_routes(backups, coverage, pauses),
         *images.make_routes(
@@ -132,7 +130,9 @@ async def make_lazy_components(
         *builds.routes,
         *_start_debugger(core, containers),
         *files.routes(),
-        *DiskUsageRouter(usage=usage).routes(),
+        *DiskUsageRouter(
+            usage=_make_disk_usage(core, subsystems, containers, images, builds)
+        ).routes(),
         *make_login_routes(RegistryLogins(registries=registries)),
         *make_volume_routes(subsystems.volumes, swarm),
         *make_copy_routes(copier),
