@@ -105,8 +105,9 @@ def await_errors(manager, location, text):
     eventually(lambda: list_nodes() == ["node1", "node2"])
 
 
-def read_status(manager):
-    return manager.run(str(manager.program), "-H", manager.host, "status", check=False).stdout
+def read_output(manager, *words):
+    """Run a command whose exit status reports problems or pending changes."""
+    return manager.run(str(manager.program), "-H", manager.host, *words, check=False).stdout
 
 
 def test_a_protected_path_outlasts_its_service_and_the_daemon(entry_nodes):
@@ -166,7 +167,7 @@ def test_directives_and_certificates_hold_on_every_node(entry_nodes, directory):
     await_errors(manager, "a.own.test", "Caddy refuses config typo, line 2")
     await_response(entry_nodes, 503, "not available", "a.own.test", ca=ca)
     await_response(entry_nodes, 503, "not served", "a.own.test", HEALTH_PATH, port=80)
-    eventually(lambda: "on node1, node2: Caddy refuses" in read_status(manager))
+    eventually(lambda: "on node1, node2: Caddy refuses" in read_output(manager, "status"))
     with Served(manager.host, directory) as dashboard:
         row = r"a\.own\.test node2 trustme[^,]*, until \S+ Caddy refuses"
         eventually(lambda: re.search(row, dashboard.read()))
@@ -185,6 +186,19 @@ def test_a_service_takes_over_from_a_container_but_never_drops_its_login(entry_n
     await_response(entry_nodes, 401, "", "relay.test")
     await_response(entry_nodes, 200, "successor", "relay.test", "/", CREDENTIALS)
     assert "has taken over this domain" in manager.sampan("domains").stdout
+
+
+def test_a_dry_run_compares_the_domain_labels_as_they_are_stored(entry_nodes, tmp_path):
+    def deploy(domain, *flags):
+        web = {"image": BUSYBOX, "labels": {DOMAIN: domain}, "deploy": {"replicas": 0}}
+        (tmp_path / "stack.yaml").write_text(json.dumps({"services": {"web": web}}))
+        options = ("--resolve-image=never", "-c", str(tmp_path / "stack.yaml"), *flags)
+        return read_output(entry_nodes[0], "stack", "deploy", *options, "plan")
+
+    deploy("plan.test")
+    assert "(tasks" not in deploy("plan.test", "--dry-run")
+    assert "(tasks keep running)" in deploy("renamed.test", "--dry-run")
+    assert "(tasks are replaced)" in deploy("plan.test:8000", "--dry-run")
 
 
 def test_a_site_closes_where_caddy_has_not_loaded_a_new_login(entry_nodes):
@@ -213,7 +227,9 @@ def test_a_node_whose_port_is_taken_is_reported_and_skipped(tmp_path):
         with worker.call(lambda: socket.create_server(("0.0.0.0", 80))):
             create_service(manager, "web", "shop.test")
             await_response([manager], 200, "web", "shop.test")
-            eventually(lambda: re.search("entry node node2 .*port 80", read_status(manager)))
+            eventually(
+                lambda: re.search("entry node node2 .*port 80", read_output(manager, "status"))
+            )
         await_response([worker], 200, "web", "shop.test")
         manager.docker("node", "update", "--label-rm", "org.sampan.entry", "node2")
         eventually(lambda: not Caddy(worker.data_root / "domains/caddy").find_pid())

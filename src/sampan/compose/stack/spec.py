@@ -19,6 +19,7 @@ from sampan.compose.stack.container import (
     prefix_with_stack,
 )
 from sampan.errors import InvalidArgument
+from sampan.wire.extensions.service_domains import place_domain_labels
 
 IMAGE_LABEL = "com.docker.stack.image"
 UNSUPPORTED_KEYS = (
@@ -91,11 +92,14 @@ def make_service_spec(
         )
     deploy = service.deploy
     labels = {**(deploy.labels if deploy else {}), IMAGE_LABEL: service.image}
+    container = make_container_spec(project, service, get_file_id)
+    # As the manager stores them, so that an unchanged file shows no difference.
+    labels, container["Labels"] = place_domain_labels(labels, container["Labels"])
     spec: Json = {
         "Name": prefix_with_stack(project, service.name),
         "Labels": add_stack_label(project, labels),
         "TaskTemplate": {
-            "ContainerSpec": make_container_spec(project, service, get_file_id),
+            "ContainerSpec": container,
             "Resources": _translate_resources(service),
             "RestartPolicy": _translate_restart(service),
             "Placement": _translate_placement(service),

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.wire.extensions.service_domains import move_domain_labels
+from sampan.wire.extensions.service_domains import place_domain_labels
 from sampan.wire.services import (
     EndpointChoice,
     PortConfig,
@@ -34,7 +34,7 @@ RESOLUTION_MODES = frozenset({"", "vip", "dnsrr"})
 
 def normalize_spec(spec: ServiceSpec, *, name: str) -> ServiceSpec:
     """Return the spec in its stored form; `name` is used if it has none. Raises InvalidArgument."""
-    spec = move_domain_labels(spec)
+    spec = _move_domain_labels(spec)
     return replace(
         spec,
         Name=spec.Name or name,
@@ -45,6 +45,16 @@ def normalize_spec(spec: ServiceSpec, *, name: str) -> ServiceSpec:
         RollbackConfig=_normalize_policy(spec.RollbackConfig, "rollback", ROLLBACK_ACTIONS),
         EndpointSpec=None if spec.EndpointSpec is None else _normalize_endpoint(spec.EndpointSpec),
     )
+
+
+def _move_domain_labels(spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec with its labels as `place_domain_labels` returns them."""
+    container = spec.TaskTemplate.ContainerSpec
+    if container is None or not container.Labels:
+        return spec
+    labels, remaining = place_domain_labels(spec.Labels or {}, container.Labels)
+    task = replace(spec.TaskTemplate, ContainerSpec=replace(container, Labels=remaining or None))
+    return replace(spec, Labels=labels, TaskTemplate=task)
 
 
 def _normalize_task(task: TaskSpec) -> TaskSpec:

@@ -104,7 +104,7 @@ class SitePlanner(Struct, frozen=True):
         protocol = members[-1][1].protocol if members else SwarmRoute().protocol
         backends: list[_Backend] = []
         for spec, route in members:
-            backends += self._list_backends(spec.Name, replace(route, protocol=protocol))
+            backends += self._list_backends(spec.Name, route, protocol)
         logins = [route.login for _, route in reversed(members)]
         logins += [backend.login for backend in backends]
         logins.append(restriction.login if restriction else None)
@@ -120,14 +120,16 @@ class SitePlanner(Struct, frozen=True):
         )
         return planned, backends
 
-    def _list_backends(self, service_name: str, route: DomainRoute) -> Iterator[_Backend]:
+    def _list_backends(
+        self, service_name: str, route: DomainRoute, protocol: str
+    ) -> Iterator[_Backend]:
         """Yield the service's tasks that can serve the route, each with its own port."""
         service = self.tables.find_named(Service, service_name)
         assert service is not None
         for task in sorted(self.tables.list_service_tasks(service.id), key=lambda task: task.id):
             address = self.find_address(task)
             own = _find_own_route(task, route, service) if address else None
-            if own and own.protocol == route.protocol:
+            if own and own.protocol == protocol:
                 port = own.port or task.status.domain_port or choose_default_port(())
                 yield _Backend(service_name, address, port, own.login)
 

@@ -4,9 +4,8 @@ import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from msgspec import Struct
-
 from sampan.errors import InvalidArgument
+from sampan.lib.records import LightRecord
 from sampan.wire.extensions.domain_names import (
     PROTOCOLS,
     normalize_hostnames,
@@ -22,7 +21,7 @@ from sampan.wire.extensions.labels import (
 )
 
 
-class DomainRoute(Struct, frozen=True):
+class DomainRoute(LightRecord, frozen=True):
     """A domain or domain path, routed to a container's port. `path` is "" for the whole domain.
 
     `login` has the accounts: None for a public route, and "" to deny everyone. With `keepalive`,

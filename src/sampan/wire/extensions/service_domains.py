@@ -1,11 +1,10 @@
 """The domain labels of a swarm service, which are stored as service labels.
 
-An older node would serve a task's container label by itself, so no task's container has them.
+An older node would serve a task's container label by itself, so no task's container has them. The
+client imports this module, so it does without msgspec.
 """
 
 from collections.abc import Mapping
-
-from msgspec.structs import replace
 
 from sampan.wire.extensions.domain_routes import DomainRoute, read_routes
 from sampan.wire.extensions.labels import (
@@ -16,7 +15,6 @@ from sampan.wire.extensions.labels import (
     normalize_word,
     read_labels,
 )
-from sampan.wire.services import ServiceSpec
 
 IMAGE_PORT = 0  # the port of a route that specifies none; only a task's node knows the image
 
@@ -26,26 +24,21 @@ def list_service_routes(service_labels: Mapping[str, str] | None) -> list[Domain
     return read_routes(read_labels(service_labels), [IMAGE_PORT])
 
 
-def move_domain_labels(spec: ServiceSpec) -> ServiceSpec:
-    """Return the spec with its container's domain labels as service labels, which they replace.
+def place_domain_labels(
+    service_labels: dict[str, str], container_labels: dict[str, str]
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Return both sets of labels, with the container's domain labels replacing the service's.
 
-    A service without a domain is returned unchanged.
+    The labels of a service without a domain are unchanged.
     """
-    container = spec.TaskTemplate.ContainerSpec
-    if container is None or not container.Labels:
-        return spec
-    moved = {key: text for key, text in container.Labels.items() if _is_domain_label(key)}
+    moved = {key: text for key, text in container_labels.items() if _is_domain_label(key)}
     replaced = set(map(normalize_word, moved))
-    labels = {
-        key: text
-        for key, text in (spec.Labels or {}).items()
-        if normalize_word(key) not in replaced
+    kept = {
+        key: text for key, text in service_labels.items() if normalize_word(key) not in replaced
     }
-    if not moved or DOMAIN not in read_labels(labels | moved):
-        return spec
-    remaining = {key: text for key, text in container.Labels.items() if key not in moved}
-    task = replace(spec.TaskTemplate, ContainerSpec=replace(container, Labels=remaining or None))
-    return replace(spec, Labels=labels | moved, TaskTemplate=task)
+    if DOMAIN not in read_labels(kept | moved):
+        return service_labels, container_labels
+    return kept | moved, {key: text for key, text in container_labels.items() if key not in moved}
 
 
 def _is_domain_label(key: str) -> bool:

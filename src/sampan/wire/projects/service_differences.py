@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from sampan.lib.units import NANOS
+from sampan.wire.extensions.service_domains import needs_new_tasks
 
 Json = dict[str, Any]
 
@@ -62,8 +63,10 @@ def has_same_tasks(current: Mapping[str, Any], desired: Mapping[str, Any]) -> bo
 def must_replace_tasks(current: Mapping[str, Any], desired: Mapping[str, Any]) -> bool:
     """Return whether the running tasks are replaced when the service gets the desired spec.
 
-    That is so if the task template or the endpoint spec differs.
+    That is so if the task template, the endpoint spec or a domain's task settings differ.
     """
+    if needs_new_tasks(current.get("Labels") or {}, desired.get("Labels") or {}):
+        return True
     before = _normalise_spec(current)
     after = _normalise_spec(desired)
     return any(before.get(key) != after.get(key) for key in (TASK_TEMPLATE, "EndpointSpec"))
