@@ -21,7 +21,6 @@ services:
     <<: *redmine
     build: .
     restart: always
-    deploy: {replicas: 2}
     labels: {org.sampan.domain: redmine.test}
     depends_on: {migrate: {condition: service_completed_successfully}}
   worker:
