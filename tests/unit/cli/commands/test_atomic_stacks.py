@@ -72,7 +72,7 @@ class Manager:
             "Id": "c1",
             "Names": ["/shop-db-1"],
             "State": "running",
-            "Labels": {"com.docker.compose.service": "db"},
+            "Labels": {"com.docker.compose.service": "db", "com.docker.compose.config-hash": "1"},
             "Mounts": [{"Destination": "/data", "RW": True, **mount}],
         }
         self.answer("GET /containers/json", [container])
@@ -273,6 +273,14 @@ def test_adoption_refuses_a_data_directory_with_another_path_or_node(manager):
     error = manager.refuse({"db": database})
     assert "write the absolute path /srv/data" in error
     assert "has its data on node1" in error
+
+
+def test_a_running_cron_job_does_not_block_an_adoption(manager):
+    labels = {"com.docker.job.run-id": "1"}
+    run = {"Id": "c1", "Names": ["/job-1"], "State": "running", "Labels": labels}
+    manager.answer("GET /containers/json", [run])
+    manager.reports["n1"] |= {"Volumes": ["shop_data"], "Writers": {"shop_data": "job-1"}}
+    assert "adopt    project" in manager.deploy({"db": DATABASE}, "--atomic --dry-run").out
 
 
 def test_a_rollback_with_data_is_refused(sampan):

@@ -82,6 +82,8 @@ class AdoptionCheck:
 
     def _check_container(self, summary: Json, *, prune: bool) -> None:
         container = read_container(summary)
+        if container.is_job_run:  # it is cancelled, as its database stops
+            return
         service = self._project.services.get(container.service)
         if container.oneoff or (service and is_job(self._project, service)):
             if container.is_alive:

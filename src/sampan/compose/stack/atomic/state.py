@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.model.labels import CONFIG_HASH, PROJECT
+from sampan.compose.model.labels import CONFIG_HASH, JOB_RUN, PROJECT
 from sampan.compose.model.model import Project
 from sampan.compose.plan.uploads import list_host_paths
 from sampan.compose.stack.changes import StackChanges
@@ -70,6 +70,10 @@ def observe_stack(api: EngineApi, project: Project, changes: StackChanges) -> Ob
             for service in list_stack_objects(client, "services", project.name)
         },
         last_pins=stack["VolumeNodes"] if stack else {},
-        containers=api.list_containers([f"{PROJECT}={project.name}", CONFIG_HASH]),
+        containers=[
+            container
+            for container in api.list_containers([f"{PROJECT}={project.name}"])
+            if container["Labels"].keys() & {CONFIG_HASH, JOB_RUN}  # not only its image's label
+        ],
         missing_paths=frozenset(files.get("Missing", ())),
     )
