@@ -68,7 +68,7 @@ class RedmineProject(StackProject):
         headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
         status, text = self.cluster.fetch(node, "redmine.test", path, headers=headers, **options)
         if status not in {200, 201}:
-            raise RuntimeError(f"{node.name}: {path}: status {status}")
+            raise RuntimeError(f"{node.name}: {path}: status {status}: {text[:500]}")
         return text
 
 

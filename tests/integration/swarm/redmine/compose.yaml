@@ -15,7 +15,7 @@ services:
     volumes: ["database:/var/lib/postgresql/data"]
   migrate:
     <<: *redmine
-    command: bundle exec rake db:migrate redmine:load_default_data REDMINE_LANG=en
+    command: bundle exec rake db:migrate
     depends_on: {db: {condition: service_healthy}}
   web:
     <<: *redmine

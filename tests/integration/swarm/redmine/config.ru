@@ -1,5 +1,6 @@
 require_relative "config/environment"
 
+Redmine::DefaultData::Loader.load("en") if Redmine::DefaultData::Loader.no_data?
 Setting.rest_api_enabled = "1"
 User.update_all(must_change_passwd: false)
 

@@ -164,7 +164,7 @@ def test_the_config_of_a_domain_is_named_by_content_too(manager):
     labels = {"org.sampan.domain": "shop.test", "org.sampan.domain.config": "site"}
     configs = {"site": {"content": "encode gzip"}}
     web = manager.translate({"web": {"image": "app", "labels": labels}}, configs=configs)["web"]
-    assert get_container(web)["Labels"]["org.sampan.domain.config"] == "named-by-content"
+    assert web["Spec"]["Labels"]["org.sampan.domain.config"] == "named-by-content"
 
 
 def test_a_pulled_image_is_named_by_digest_and_any_other_by_id(manager):
