@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 from integration.forks import SAMPAN, Fork, fork_elsewhere
+from integration.harness import PATIENCE
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink
@@ -32,7 +33,7 @@ from support.programs import program
 
 SUBNET = "10.99.0.0/24"
 _LOOPBACK = 1
-_ANSWER_S = 60
+_ANSWER_S = 60 * PATIENCE
 
 Result = TypeVar("Result")
 Done = subprocess.CompletedProcess[str]
@@ -183,7 +184,7 @@ class LabNode:
         """Signal the daemon and wait for its end; containers go on."""
         if self.process is not None and self.running:
             self.process.send_signal(number)
-            self.process.wait(60)
+            self.process.wait(_ANSWER_S)
 
     def kill(self) -> None:
         self.stop(signal.SIGKILL)
@@ -211,7 +212,7 @@ class LabNode:
 
     def _run(self, *words: str, check: bool, stdin: str | None = None) -> Done:
         result = subprocess.run(
-            words, input=stdin, capture_output=True, text=True, check=False, timeout=120
+            words, input=stdin, capture_output=True, text=True, check=False, timeout=2 * _ANSWER_S
         )
         if check and result.returncode:
             raise RuntimeError(f"{self.name}: {' '.join(words)}: {result.stdout}{result.stderr}")
