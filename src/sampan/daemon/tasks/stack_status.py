@@ -125,7 +125,7 @@ class StackStatus(BaseComponent):
         return reports
 
     async def _read_reports(self) -> dict[str, NodeBackup]:
-        return (await self.workers.run(read_record, self.path, _StoredReports)).nodes
+        return await self.workers.run(lambda: read_record(self.path, _StoredReports).nodes)
 
     async def _list_advice(self) -> list[Advice]:
         """Return the recovery commands for lost nodes, and notes about data on the other nodes."""
