@@ -98,6 +98,7 @@ def test_tasks_are_restricted_on_every_node_and_avoid_an_earlier_engine(tmp_path
         lab.load(busybox_rootfs(), BUSYBOX)
         lab.form()
         manager.docker("network", "create", "-d", "overlay", "shop")
+        manager.docker("secret", "create", "password", "-", stdin="hush")
         listed = f"{outdated.address}:8080"
         script = f"{fetch(outdated.address, listed)}; echo hello >index.html; exec httpd -f"
         manager.docker(
@@ -108,6 +109,7 @@ def test_tasks_are_restricted_on_every_node_and_avoid_an_earlier_engine(tmp_path
                 "--name=web",
                 "--mode=global",
                 "--network=shop",
+                "--secret=password",
                 "-p=8081:80",
             ),
             *(

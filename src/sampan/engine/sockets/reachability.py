@@ -16,6 +16,7 @@ from sampan.linux.mounts import list_mounts_below
 from sampan.wire.containers import HostSettings
 from sampan.wire.extensions.labels import SOCKET
 
+PAYLOADS_DIRECTORY = "payloads"  # in the exec root
 # Each gives access to host files without a mount: through the kernel, a disk or a file handle.
 _DANGEROUS_CAPABILITIES = ("ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH")
 
@@ -57,7 +58,10 @@ def find_exposing_mount(sources: Iterable[str], sockets: Sequence[Path], exec_ro
         ancestor for path in map(Path.resolve, protected) for ancestor in (path, *path.parents)
     )
     for source in sources:
-        is_inside = Path(os.path.realpath(source)).is_relative_to(exec_root.resolve())
+        resolved = Path(os.path.realpath(source))
+        if resolved.parent.parent == exec_root.resolve() / PAYLOADS_DIRECTORY:
+            continue  # a plain file with a task's secret or config
+        is_inside = resolved.is_relative_to(exec_root.resolve())
         if is_inside or ancestor_ids & _read_inode_ids(
             map(Path, (source, *list_mounts_below(Path(source))))
         ):
