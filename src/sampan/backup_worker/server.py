@@ -106,8 +106,9 @@ def list_swarm_omissions(client: Client, trees: list[SavedTree]) -> list[str]:
         warnings.append("The swarm's state isn't saved: this manager has no snapshot of it yet")
     names = "the other nodes"
     with suppress(EngineError):  # the swarm has lost its quorum
-        others = [node for node in client.get("/nodes") if node["ID"] != swarm["NodeID"]]
-        hosts = [(node.get("Description") or {}).get("Hostname") or node["ID"] for node in others]
+        nodes = client.get("/sampan/swarm/volumes")
+        others = [node for node in nodes if node["NodeID"] != swarm["NodeID"]]
+        hosts = [node["Hostname"] for node in others if node["Volumes"] or node["Error"]]
         names = ", ".join(sorted(hosts))
     if names:
         warnings.append(f"The volumes of {names} aren't saved: each node needs its own backup")

@@ -18,6 +18,7 @@ from sampan.daemon.subsystems import Subsystems
 from sampan.daemon.swarm_networks import AllNetworks
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.domains import SwarmDomainReports
+from sampan.daemon.tasks.image_copies import copy_to_managers
 from sampan.daemon.tasks.images import SharedImages
 from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.payloads import PayloadFiles
@@ -26,6 +27,7 @@ from sampan.daemon.tasks.stack_status import StackStatus
 from sampan.daemon.tasks.volumes import MovingVolumes
 from sampan.engine.containers.create.names import generate_name
 from sampan.engine.info import SystemInfo
+from sampan.engine.sockets.reachability import PAYLOADS_DIRECTORY
 from sampan.linux.net.netlink import Netlink
 from sampan.recorder.routes import RecorderRouter
 from sampan.server.routers.networks import NetworksBackend
@@ -107,6 +109,9 @@ class SwarmWiring:
     async def close(self) -> None:
         await self._node.close()
 
+    async def copy_image(self, image_id: str) -> None:
+        await copy_to_managers(self.data.get_manager(), image_id)
+
     def wrap_networks(self, local: NetworksBackend) -> NetworksBackend:
         """Return a backend that combines the node's own networks with the swarm's."""
         return AllNetworks(local, self.api)
@@ -146,7 +151,7 @@ def _make_task_engine(
         network=subsystems.network,
         connections=containers.connections,
         events=core.events,
-        files=PayloadFiles(instance.exec_root / "payloads", userns.ids if userns else None),
+        files=PayloadFiles(instance.exec_root / PAYLOADS_DIRECTORY, userns.ids if userns else None),
         moving=moving,
         workers=core.workers,
     )

@@ -105,6 +105,12 @@ class RecorderRouter(BaseComponent, kw_only=True):
         swarm_subject = swarm.find_subject(text) if swarm else None
         if swarm_subject == text:
             return text
+        if (
+            swarm_subject
+            and "/" in text
+            and text not in map(find_subject, recorder.registry.list())
+        ):
+            return swarm_subject  # not the history of the project that the stack has adopted
         try:
             return await recorder.workers.run(
                 resolve_subject, recorder.journal.store, problems, text

@@ -128,7 +128,10 @@ def test_a_project_is_adopted_updated_and_rolled_back(notes):
     assert "always" in notes.run("inspect", "-f", "{{.HostConfig.RestartPolicy}}", "notes-db-1")
 
     notes.write_release(1)
-    assert "is at release 1" in notes.deploy("--yes")
+    output = notes.deploy("--yes")
+    assert "is at release 1" in output
+    assert output.index("Copied") < output.index("Stopping")
+    assert notes.run("why", "--format", "{{.Subject}}", "notes/web").strip() == "notes_web"
     assert notes.list_compose_containers() == []
     assert "notes.report" not in notes.run("job", "ls")
     assert "first" in notes.read_anonymous_volume()

@@ -67,7 +67,18 @@ def test_copies_need_as_much_memory_as_their_originals(key):
 
 
 def test_a_manager_reports_the_nodes_whose_volumes_it_does_not_have():
-    nodes = [{"ID": name, "Description": {"Hostname": f"host-{name}"}} for name in "abc"]
-    answers = {"/info": {"Swarm": {"ControlAvailable": True, "NodeID": "a"}}, "/nodes": nodes}
+    nodes = [
+        {"NodeID": name, "Hostname": f"host-{name}", "Volumes": volumes, "Error": error}
+        for name, volumes, error in [
+            ("a", ["data"], ""),
+            ("b", ["data"], ""),
+            ("c", [], "the node is down"),
+            ("d", [], ""),
+        ]
+    ]
+    answers = {
+        "/info": {"Swarm": {"ControlAvailable": True, "NodeID": "a"}},
+        "/sampan/swarm/volumes": nodes,
+    }
     gaps = list_swarm_omissions(Mock(get=answers.get), [])
     assert gaps[-1].startswith("The volumes of host-b, host-c aren't saved")

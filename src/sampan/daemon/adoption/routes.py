@@ -1,5 +1,6 @@
 """The wiring and the routes of adoptions. The stream is that of a deploy.
 
+POST /sampan/stacks/NAME/adoption/images?id=   copy an image to the other managers beforehand
 POST /sampan/stacks/NAME/adoption              begin an adoption, and follow it
 POST /sampan/stacks/NAME/adoption/ID/cancel
 """
@@ -16,6 +17,7 @@ from sampan.daemon.core import Core
 from sampan.daemon.jobs import JobAccess
 from sampan.daemon.swarm_backend import LazySwarm
 from sampan.engine.deploys.service import DeployService
+from sampan.engine.findings import ProblemWatch
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.routers.stacks import describe_client
@@ -49,6 +51,7 @@ async def start_adoptions(
         swarm=swarm,
     )
     await service.resume()
+    core.events.watches.append(ProblemWatch("adoptions", service.list_findings, "ended"))
     containers.lifecycle.remover.prune_exclusions.append(
         lambda container: service.is_adopting(container.project)
     )
@@ -62,7 +65,11 @@ async def start_adoptions(
     async def cancel(call: EngineCall) -> None:
         await service.cancel(call.subject, call.params["id"])
 
+    async def copy_image(call: EngineCall) -> None:
+        await (await swarm.ensure_loaded()).copy_image(call.text("id"))
+
     routes = [
+        json_route(f"POST {_PATH}/images", copy_image, 204),
         EngineRoute("POST", _PATH, adopt),
         json_route(f"POST {_PATH}/{{id}}/cancel", cancel, 204),
     ]

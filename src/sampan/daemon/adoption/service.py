@@ -11,6 +11,7 @@ remains stopped, because the stack's database may be running on the same volume.
 
 import asyncio
 import logging
+import time
 from contextlib import suppress
 
 import msgspec
@@ -19,7 +20,9 @@ from msgspec.structs import replace
 
 from sampan.daemon.adoption.project import POLL_INTERVAL_S, ProjectHandover, SuspendedProject
 from sampan.daemon.swarm_backend import LazySwarm
+from sampan.engine.deploys.running import MAX_DOWNTIME_S
 from sampan.engine.deploys.service import DeployService
+from sampan.engine.findings import ProblemFinding
 from sampan.errors import Conflict, InvalidArgument, SampanError, Unavailable
 from sampan.lib.log import fields
 from sampan.lib.structs import BaseComponent
@@ -47,6 +50,7 @@ class Adoption(Struct, kw_only=True):
     change: str = ""  # the deploy's ID; "" after a restart of the daemon
     is_cancelled: bool = False
     errors: list[str] = []
+    started_s: float = field(default_factory=time.monotonic)
     events: asyncio.Queue[ChangeEvent | None] = field(default_factory=asyncio.Queue)
 
     @property
@@ -73,6 +77,19 @@ class AdoptionService(BaseComponent, kw_only=True):
 
     def is_adopting(self, project: str) -> bool:
         return project in self._running
+
+    async def list_findings(self) -> list[ProblemFinding]:
+        """Return a problem for each adoption that has run for over `MAX_DOWNTIME_S`."""
+        return [
+            ProblemFinding(
+                f"adoption of {name}",
+                "kept the Compose project stopped",
+                "the stack is not ready yet",
+                f"sampan stack ps --no-trunc {name}",
+            )
+            for name, adoption in self._running.items()
+            if time.monotonic() - adoption.started_s > MAX_DOWNTIME_S
+        ]
 
     async def begin(self, name: str, request: AdoptionRequest, owner: str) -> Adoption:
         """Start an adoption in the background. Raises SampanError before anything changes."""

@@ -11,11 +11,13 @@ from contextlib import suppress
 
 from sampan.daemon.tasks.image_layers import DESCRIBE_IMAGE, LayerQuery
 from sampan.daemon.tasks.images import SharedImages
-from sampan.errors import SampanError
+from sampan.errors import SampanError, Unavailable
 from sampan.lib.log import fields
 from sampan.swarm.concurrency import run_until_first
 from sampan.swarm.model import Node, Task
 from sampan.swarm.node.role_factories import ManagerContext
+from sampan.swarm.peer.methods import PeerMethod
+from sampan.swarm.peer.server import MANAGERS
 from sampan.swarm.retained_images import list_retained_images
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
@@ -26,6 +28,8 @@ MIN_INTERVAL_S = 0.5  # batches the changes of a deploy
 RETRY_INTERVAL_S = 5.0
 SECOND_COPY_TIMEOUT_S = 60.0
 CHECK_INTERVAL_S = 300.0  # a user may remove an image
+
+COPY_IMAGE = PeerMethod("/images/copy", LayerQuery, str, MANAGERS, timeout_s=900)
 
 
 class ImageCopies:
@@ -85,12 +89,30 @@ async def await_second_copies(context: ManagerContext, image_ids: Iterable[str])
     return False
 
 
-async def _has_second_copy(context: ManagerContext, image_id: str) -> bool:
-    addresses = [
+async def copy_to_managers(context: ManagerContext, image_id: str) -> None:
+    """Have every live manager fetch an image that no service uses yet. Raises Unavailable."""
+
+    async def request_copy(address: str) -> str:
+        try:
+            return await context.client.call(address, COPY_IMAGE, LayerQuery(image=image_id))
+        except SampanError as error:
+            return error.message
+
+    failures = await asyncio.gather(*map(request_copy, _list_live_managers(context)))
+    if any(failures):
+        raise Unavailable("; ".join(filter(None, failures)))
+
+
+def _list_live_managers(context: ManagerContext) -> list[str]:
+    return [
         node.manager.addr
         for node in context.store.tables.all(Node)
         if node.manager and node.status.state != NodeState.DOWN
     ]
+
+
+async def _has_second_copy(context: ManagerContext, image_id: str) -> bool:
+    addresses = _list_live_managers(context)
     copies = 0
     for address in addresses:
         with suppress(SampanError):

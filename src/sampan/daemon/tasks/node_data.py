@@ -72,11 +72,14 @@ class NodeData(BaseComponent):
             if self.manager is context:
                 self.manager = None
 
+    def get_manager(self) -> ManagerContext:
+        if self.manager is None:
+            raise Unavailable("this node isn't a ready swarm manager")
+        return self.manager
+
     async def list_volumes(self) -> list[NodeVolumes]:
         """Query all nodes in parallel. Raises Unavailable unless this is a manager."""
-        manager = self.manager
-        if manager is None:
-            raise Unavailable("this node isn't a ready swarm manager")
+        manager = self.get_manager()
         nodes = manager.store.tables.all(Node)
         return await asyncio.gather(*(_list_node_volumes(manager, node) for node in nodes))
 

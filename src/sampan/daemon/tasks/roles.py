@@ -19,7 +19,7 @@ from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.domains import SwarmDomainReports
 from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep_tasks
-from sampan.daemon.tasks.image_copies import ImageCopies, await_second_copies
+from sampan.daemon.tasks.image_copies import COPY_IMAGE, ImageCopies, await_second_copies
 from sampan.daemon.tasks.node_data import NodeData
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
 from sampan.engine.causes import SWARM, caused_by
@@ -175,6 +175,7 @@ class SwarmRoles:
             *VolumeLocator(store).list_routes(),
             self._engine.shared_images.make_archive_route(store),
             *self._engine.shared_images.layers.make_routes(store),
+            COPY_IMAGE.route(lambda _, query: self._engine.shared_images.fetch_by_id(query, "")),
         ]
         services = _ManagerServices(dispatcher, broker, logs, ReplicaView(store, alerts))
         components = [

@@ -33,6 +33,8 @@ class ReplicaView:
         """Return a service's name, or "node HOSTNAME" (the prefix is optional), or else None."""
         if self._store.tables.find_named(Service, name):
             return name
+        if "/" in name and self._store.tables.find_named(Service, name.replace("/", "_")):
+            return name.replace("/", "_")  # STACK/SERVICE, as for a Compose project
         subject = f"node {name.removeprefix('node ')}"
         return subject if self._find_node(subject) else None
 

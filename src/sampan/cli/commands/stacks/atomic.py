@@ -121,6 +121,8 @@ class AtomicDeploy:
             send = context.flags.get_bool("with-registry-auth") and not image.id
             headers = make_auth_headers(context.cli, service["Spec"], send=send)
             service["RegistryAuth"] = headers.get("X-Registry-Auth", "")
+        if plan.state.is_adopting:
+            self._copy_images(plan, display)
         for file in plan.files:
             if not file.exists:
                 self._create(file.kind, file.body, display)
@@ -132,6 +134,18 @@ class AtomicDeploy:
         for network in plan.networks:
             self._create("network", network, display)
         context.make_changes(display).deploy(request)
+
+    def _copy_images(self, plan: AtomicPlan, display: StepDisplay) -> None:
+        """Copy the images to the other managers while the Compose project still serves."""
+        context = self._context
+        path = f"/sampan/stacks/{context.name}/adoption/images"
+        names = {image.id: image.reference for image in plan.images.by_service.values() if image.id}
+        for image_id, name in names.items():
+            try:
+                with report_step(display, f"Image {name}", "Copying to managers", "Copied"):
+                    context.api.client.post(path, [("id", image_id)])
+            except EngineError as error:
+                context.warn(f"image {name} will be copied during the downtime: {error.detail}")
 
     def _create(self, kind: str, body: Json, display: StepDisplay) -> None:
         """Create an object. Raises PlanOutdated if a concurrent deploy has created it."""
