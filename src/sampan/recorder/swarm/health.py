@@ -20,6 +20,7 @@ from sampan.swarm.orchestrator.tasks import DRAIN, is_dirty
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables, get_slot_key
+from sampan.swarm.task_settings import is_atomic
 from sampan.wire.extensions.labels import ALERTS, read_labels
 from sampan.wire.recorder.records import RecordedFact
 
@@ -48,7 +49,8 @@ def _report_if_failed(events: EventLog, new: Service, old: Service) -> None:
     if status and status.state != old.update_state and _has_update_failed(new):
         attributes = {
             "what": "failed to update",
-            "detail": status.message,
+            # The deploy of an atomic stack handles a paused update at once.
+            "detail": "a new task failed" if is_atomic(new) else status.message,
             "alerts": _read_alerts_label(new),
         }
         events.record_note("service", "update_failed", new.spec.Name, None, **attributes)

@@ -19,8 +19,12 @@ from sampan.recorder.swarm.placement import explain_pending
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import is_job
 from sampan.swarm.orchestrator.tasks import is_serving
+from sampan.swarm.releases.convergence import summarize_error
+from sampan.swarm.releases.history import StackHistory
+from sampan.swarm.releases.specs import get_stack
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.tables import Tables
+from sampan.wire.recorder.arguments import hide_arguments
 from sampan.wire.recorder.records import Advice, RecordedFact, SubjectTimeline
 
 _BY_TIME = attrgetter("Time")
@@ -60,6 +64,8 @@ def extend_service_timeline(
     elif not timeline.IsOpen and (headline := _choose_headline(timeline.Headline, unrecorded)):
         timeline = _set_headline(timeline, headline)
 
+    if timeline.Headline and timeline.Headline.Kind == facts.UPDATE_FAILED:
+        timeline = _explain_failed_update(timeline, service, tables)
     advice = [unmet.fix] if unmet else []
     if any(task.status.state == TaskState.FAILED for task in tasks):
         advice.append(Advice("Its log", make_command("service logs", timeline.Subject)))
@@ -76,6 +82,30 @@ def extend_service_timeline(
         Facts=list(merge(timeline.Facts, unrecorded, key=_BY_TIME)),
         Advice=advice,
     )
+
+
+def _explain_failed_update(
+    timeline: SubjectTimeline, service: Service, tables: Tables
+) -> SubjectTimeline:
+    """Replace the context, because this node's last update may not be the one that has failed.
+
+    For an atomic stack, names the failed change, and shows its error and log lines.
+    """
+    stack = get_stack(service.spec)
+    name = service.spec.Name.removeprefix(f"{stack}_")
+    history = StackHistory(tables, stack)
+    for entry in reversed(history.entries):
+        progress = entry.status.services.get(name)
+        if progress and progress.error:
+            reason = hide_arguments(summarize_error(progress.error))
+            advice = Advice("What has changed", make_command("stack history", stack))
+            return replace(
+                timeline,
+                Context=facts.sanitize_line(f"in change {entry.number}, {reason}"),
+                Lines=list(map(facts.sanitize_line, progress.error.splitlines()[1:])),
+                Advice=[advice, *timeline.Advice],
+            )
+    return replace(timeline, Context="")
 
 
 def _choose_headline(

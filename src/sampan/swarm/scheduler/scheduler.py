@@ -14,7 +14,13 @@ from msgspec.structs import replace
 from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.model import Node, Task, Volume
 from sampan.swarm.orchestrator.policies import list_spread_labels
-from sampan.swarm.orchestrator.tasks import advance_task, affects_placement, is_desired, is_on_node
+from sampan.swarm.orchestrator.tasks import (
+    advance_task,
+    affects_placement,
+    is_desired,
+    is_on_node,
+    is_serving,
+)
 from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, ServiceVersion
@@ -23,6 +29,7 @@ from sampan.swarm.scheduler.strategies import make_node_picker
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables, get_slot_key
+from sampan.swarm.task_settings import has_readiness
 from sampan.swarm.volume_moves import VolumeLocation, locate_volume, map_moving_volumes
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
@@ -162,7 +169,7 @@ class Scheduler(Reconciler[SchedulingKey]):
             if location and location.unavailable_reason:
                 yield self._plan_waiting(task, location.unavailable_reason)
                 continue
-            info = self._nodes.find(location.node_id) if location else None
+            info = self._nodes.find(location.node_id) if location else self._find_home(task)
             if info is None or not pipeline.fits(info):
                 # Pinned to the copy's node.
                 is_bound = location is not None and bool(location.copy_id)
@@ -173,6 +180,20 @@ class Scheduler(Reconciler[SchedulingKey]):
             reason = reason or pipeline.explain(self._nodes.all())
             yield self._plan_waiting(task, reason)
         self.check_count += pipeline.check_count
+
+    def _find_home(self, task: Task) -> NodeInfo | None:
+        """Return the node whose only replica this task replaces, for a service with readiness.
+
+        The old task of a start-first update still counts on its node. Ranking the nodes by load
+        could therefore leave all replicas on one of them.
+        """
+        if not has_readiness(task) or list_spread_labels(task.spec):
+            return None
+        for old in self.tables.list_slot_tasks(get_slot_key(task)):
+            info = self._nodes.find(old.node_id) if is_serving(old) else None
+            if info and not old.is_relocating and info.by_service[task.service_id] == 1:
+                return info
+        return None
 
     def _find_volume_location(self, task: Task) -> VolumeLocation | None:
         """Return the node of the task's moving volumes, or why they are unavailable.

@@ -6,9 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.swarm.model import Manager
+from sampan.recorder.swarm.timeline import extend_service_timeline
+from sampan.swarm.model import Manager, Service
 from sampan.swarm.states import NodeState, TaskState
 from sampan.wire.projects.stacks import StackDeployRequest
+from sampan.wire.recorder.records import RecordedFact, SubjectTimeline
 from simulation.agents import Behaviour
 from simulation.objects import GLOBAL, GLOBAL_JOB, change, job, port
 from simulation.stacks import NAME, database, migration, service
@@ -39,6 +41,23 @@ async def test_services_start_in_dependency_order_and_an_unchanged_deploy_does_n
     revision = stack.tables.revision
     await stack.deploy(*services)
     assert (stack.tables.revision, stack.states) == (revision, ["active"])
+
+
+async def test_updates_keep_one_replica_on_each_node(stack):
+    for version in ("v1", "v2", "v3"):
+        await stack.deploy(database(stack.nodes[0]), service("web", version, len(stack.nodes)))
+        assert {task.node_id for task in stack["web"].running} == set(stack.nodes)
+
+
+async def test_why_names_the_failed_change_instead_of_the_last_local_update(stack):
+    await stack.deploy(service("web"))
+    await stack.fail(service("web", "broken"))
+    tables = stack.swarm.store.tables
+    failure = RecordedFact(Subject="shop_web", Kind="update-failed", Time=1, What="failed")
+    local = SubjectTimeline(Subject="shop_web", Headline=failure, IsOpen=True, Context="new image")
+    story = extend_service_timeline(local, tables.find_named(Service, "shop_web"), tables, 0, 0)
+    assert story.Context.startswith("in change 2, service web didn't become ready")
+    assert story.Lines[-1].endswith("last words")
 
 
 async def test_a_failure_restores_all_services_and_their_scale(stack):
