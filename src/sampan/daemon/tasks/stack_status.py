@@ -58,7 +58,8 @@ class StackStatus(BaseComponent):
             "stack releases": self._check_releases,
         }
         for name, find in checks.items():
-            events.watches.append(ProblemWatch(name, partial(self._list_findings, name, find)))
+            list_findings = partial(self._list_findings, name, find)
+            events.watches.append(ProblemWatch(name, list_findings, "was fixed or removed"))
         events.advice_sources.extend([self._list_running_changes, self._list_advice])
 
     async def _list_findings(self, watch: str, find: _Check) -> list[ProblemFinding]:
