@@ -87,10 +87,7 @@ def extend_service_timeline(
 def _explain_failed_update(
     timeline: SubjectTimeline, service: Service, tables: Tables
 ) -> SubjectTimeline:
-    """Replace the context, because this node's last update may not be the one that has failed.
-
-    For an atomic stack, names the failed change, and shows its error and log lines.
-    """
+    """Name an atomic stack's failed change, and show its error and log lines."""
     stack = get_stack(service.spec)
     name = service.spec.Name.removeprefix(f"{stack}_")
     history = StackHistory(tables, stack)
@@ -105,7 +102,7 @@ def _explain_failed_update(
                 Lines=list(map(facts.sanitize_line, progress.error.splitlines()[1:])),
                 Advice=[advice, *timeline.Advice],
             )
-    return replace(timeline, Context="")
+    return timeline
 
 
 def _choose_headline(
