@@ -54,6 +54,7 @@ QUOTING_KINDS = (UNHEALTHY, UPDATE_FAILED, RESOLVED, EXITED, FAILED)
 # Prefixes of `What` that distinguish the two containers of an update.
 OLD_CONTAINER = "(old container) "
 NEW_CONTAINER = "(new container) "
+SERVICE_UPDATE_FAILED = "failed to update"  # the `What` of a swarm service's failed update
 FOUND_DOWN = "was found down"  # the `What` of an exit that no monitor observed
 FAILING_CHECK_DETAIL = ": its health check fails"
 
@@ -158,6 +159,10 @@ def is_superseded_by(failure: RecordedFact, later: RecordedFact) -> bool:
 
 def _is_replacement(failure: RecordedFact, later: RecordedFact) -> bool:
     return later.Kind in {CREATED, UPDATED} and later.Container == failure.Container
+
+
+def is_failed_service_update(fact: RecordedFact) -> bool:
+    return (fact.Kind, fact.What) == (SWARM_FAILURE, SERVICE_UPDATE_FAILED)
 
 
 def is_update_pending(failure: RecordedFact, members: Sequence[Container]) -> bool:

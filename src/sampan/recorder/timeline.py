@@ -256,8 +256,8 @@ class Timelines(BaseComponent):
 
     def _read_context(self, headline: RecordedFact) -> str:
         """Describe the last change in the day before a failure or stop before a removal, or ""."""
-        if headline.Kind == facts.UPDATE_FAILED and not headline.ContainerId:
-            return ""  # of a swarm service: this node's last update may be an earlier one
+        if facts.is_failed_service_update(headline):
+            return ""  # this node's last update may be an earlier one
         kinds = _CONTEXT_KINDS_SQL.get(headline.Kind, _CHANGE_KINDS_SQL if headline.Since else "''")
         span = (headline.Since or headline.Time) - DAY_S, headline.Time
         condition = f"subject = ? AND kind IN ({kinds}) AND time BETWEEN ? AND ?"

@@ -183,6 +183,17 @@ def test_an_adoption_ends_without_its_client_and_after_a_crash(notes, victim):
 
 
 @pytest.mark.slow
+def test_why_and_status_explain_a_failed_deploy(notes):
+    notes.deploy("--yes")
+    notes.write_release(2, "echo no such module; exit 3")
+    notes.write("compose.yaml", COMPOSE_FILE.replace("?migrated", "?migrated-again"))
+    notes.deploy(status=1)
+    until(lambda: "in change 2, service web" in notes.run("why", "notes/web"))
+    assert "no such module" in notes.run("why", "notes/web")
+    until(lambda: "between releases 1 and 2" in str(Swarm.get(notes.node, "/sampan/status")))
+
+
+@pytest.mark.slow
 def test_ctrl_c_undoes_an_adoption(notes):
     containers = notes.list_compose_containers()
     interrupt_adoption(notes, "Stopping", lambda client: client.send_signal(signal.SIGINT))

@@ -48,7 +48,7 @@ def _report_if_failed(events: EventLog, new: Service, old: Service) -> None:
     status = new.update_status
     if status and status.state != old.update_state and _has_update_failed(new):
         attributes = {
-            "what": "failed to update",
+            "what": facts.SERVICE_UPDATE_FAILED,
             # The deploy of an atomic stack handles a paused update at once.
             "detail": "a new task failed" if is_atomic(new) else status.message,
             "alerts": _read_alerts_label(new),

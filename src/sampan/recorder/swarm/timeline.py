@@ -64,7 +64,7 @@ def extend_service_timeline(
     elif not timeline.IsOpen and (headline := _choose_headline(timeline.Headline, unrecorded)):
         timeline = _set_headline(timeline, headline)
 
-    if timeline.Headline and timeline.Headline.Kind == facts.UPDATE_FAILED:
+    if timeline.Headline and facts.is_failed_service_update(timeline.Headline):
         timeline = _explain_failed_update(timeline, service, tables)
     advice = [unmet.fix] if unmet else []
     if any(task.status.state == TaskState.FAILED for task in tasks):

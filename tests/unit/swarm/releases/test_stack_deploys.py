@@ -53,7 +53,7 @@ async def test_why_names_the_failed_change_instead_of_the_last_local_update(stac
     await stack.deploy(service("web"))
     await stack.fail(service("web", "broken"))
     tables = stack.swarm.store.tables
-    failure = RecordedFact(Subject="shop_web", Kind="update-failed", Time=1, What="failed")
+    failure = RecordedFact(Subject="shop_web", Kind="swarm", Time=1, What="failed to update")
     local = SubjectTimeline(Subject="shop_web", Headline=failure, IsOpen=True, Context="new image")
     story = extend_service_timeline(local, tables.find_named(Service, "shop_web"), tables, 0, 0)
     assert story.Context.startswith("in change 2, service web didn't become ready")
