@@ -137,20 +137,21 @@ class LayerTransfer(StoreUser, kw_only=True):
             writer.commit(blob.digest, blob.size)
 
     def _commit(self, offer: ImageOffer, blobs: list[Descriptor], tag: str, lease: Lease) -> Image:
-        """Unpack and verify the layers, and store the image.
-
-        The tag is left alone if it names a newer build, or if the image can't run on this node.
-        """
+        """Unpack and verify the layers, and store the image."""
         spec = image_config.decode(offer.config)
         lease.add_content(sha256_of(offer.config))
         usage = self.unpacker.ensure_unpacked(spec.rootfs.diff_ids, blobs, lease=lease)
         image = self.images.add(offer.config, blobs, size_bytes=usage.size_bytes)
-        if tag and is_compatible(spec.platform, host_platform()):
+        self.tag(image, tag)
+        return image
+
+    def tag(self, image: Image, tag: str) -> None:
+        """Set the tag, unless it names a newer build or the image can't run on this node."""
+        if tag and is_compatible(image.spec.platform, host_platform()):
             reference = parse_reference(tag)
             tagged = self.images.find(reference)
             if tagged is None or tagged.created_ns <= image.created_ns:
                 self.images.tag(reference, image.id, by_user=False)
-        return image
 
     # --- sending ----------------------------------------------------------------------------------
 

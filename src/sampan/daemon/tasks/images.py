@@ -22,7 +22,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 
 import aiohttp
@@ -149,11 +149,18 @@ class SharedImages(BaseComponent):
         )
 
     async def fetch_by_id(self, query: LayerQuery, tag: str) -> str:
-        """Copy an image from a manager and give it the `tag`, unless this node has the image.
+        """Copy an image from a manager unless this node has it, and give it the `tag`.
 
         Returns the last error if a manager that may have the image didn't deliver it, else "".
         """
-        return await self._fetch_from_managers(query.image, partial(self._copy_layers, query, tag))
+        failure = await self._fetch_from_managers(
+            query.image, partial(self._copy_layers, query, tag)
+        )
+        if query.task and tag and not await self.has_image(tag):
+            with suppress(NotFound):  # otherwise the node had the image under another name
+                image = await self.workers.run(self.images.resolve, query.image)
+                await self.workers.run(self.layers.tag, image, tag)
+        return failure
 
     async def _fetch_from_managers(
         self, image: str, fetch: Callable[[PeerClient, str], Awaitable[None]]
