@@ -95,8 +95,7 @@ class MicroblogProject(StackProject):
     def write_release(self, release):
         code = f"app.add_url_rule('/release', 'release', lambda: '{release}')\n"
         if release == "broken":
-            # Without a health check, readiness detects only a failure before gunicorn listens.
-            code = "raise RuntimeError('no such module')\n"
+            code = "import sys\nassert 'gunicorn' not in sys.modules, 'no such module'\n"
         self.write("microblog.py", (self.source / "microblog.py").read_text() + code)
 
     def read_release(self, node):

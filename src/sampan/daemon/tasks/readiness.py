@@ -14,7 +14,12 @@ from msgspec.structs import asdict, replace
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.engine.containers.update_policy import ReplacePolicy, read_policy
 from sampan.engine.domains.routes import list_tcp_ports
-from sampan.engine.readiness.check import ReadinessRequirements, probe_baseline, select_probes
+from sampan.engine.readiness.check import (
+    Readiness,
+    ReadinessRequirements,
+    probe_baseline,
+    select_probes,
+)
 from sampan.engine.readiness.peers import has_outgoing_connection
 from sampan.engine.sites.checks import add_checks, find_probe_address
 from sampan.engine.updates.readiness import ReadinessWatch, list_successful
@@ -121,6 +126,13 @@ class TaskReadiness(ReadinessWatch, kw_only=True):
         text = "\n".join("".join(filter(str.isprintable, line)) for line in lines if line)
         has_crashed = not state.running and state.exit_code
         return TaskExited(state.exit_code, text) if has_crashed else Conflict(text)
+
+    def _counts_as_up(self, result: Readiness) -> bool:
+        """Without a domain to probe, monitor a task from the time at which it listens.
+
+        Servers such as gunicorn listen before they load the application, which may then crash.
+        """
+        return result.is_ready or has_domain(self.task)
 
     def _read_policy(self, container: Container) -> ReplacePolicy:
         return read_task_policy(self.task)

@@ -235,7 +235,11 @@ class ReadinessWatch(ContainerOperation, kw_only=True):
                 is_same_run = self.registry.get(container.id).state.pid == current.state.pid != 0
                 step_s = time.monotonic() - step_start
                 waited_s += step_s
-                up_s = up_s + step_s if is_same_run else 0.0
+                up_s = up_s + step_s if is_same_run and self._counts_as_up(result) else 0.0
+
+    def _counts_as_up(self, result: Readiness) -> bool:
+        """Return whether a running container's time in this state counts as monitored."""
+        return True
 
     async def _check(
         self,
