@@ -25,6 +25,7 @@ TOGETHER = (
 )
 WITH_IMAGES = ("tests/acceptance", "tests/integration/real_programs")
 LONG = (
+    "tests/unit/engine/deploys/test_steps.py",  # takes minutes with its slow cases
     "tests/integration/updates/crashes",
     *TOGETHER,
     *WITH_IMAGES,
