@@ -432,7 +432,7 @@ def idle_memory(engine, scratch):
     yield lambda: Figure(engine.memory_mib())
 
 
-@workload(1.5, ("dockerd",), rounds=1)
+@workload(1.0, ("dockerd",), rounds=1)
 def idle_manager(engine, scratch):
     """a minute of a swarm's only manager without services"""
     engine.docker("swarm", "init", "--advertise-addr=127.0.0.1")
