@@ -170,7 +170,7 @@ class AdoptionService(BaseComponent, kw_only=True):
         adoption.report("Removing")
         if self.swarm.is_member:
             await self._remove_stack(project.name)
-        while await self.handover.has_stack_objects(project):  # noqa: ASYNC110
+        while await self.handover.has_stack_objects(project):  # noqa: ASYNC110 - rare, brief
             await asyncio.sleep(POLL_INTERVAL_S)
         adoption.report("Removed", "done")
         stopped = await self.handover.restore(project, report)

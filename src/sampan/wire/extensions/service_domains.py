@@ -1,6 +1,6 @@
 """The domain labels of a swarm service, which are stored as service labels.
 
-An older node would serve a task's container label by itself, so no task's container has them. The
+An older node would serve a task's container label locally, so no task's container has them. The
 client imports this module, so it does without msgspec.
 """
 
